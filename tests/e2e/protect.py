@@ -6,7 +6,8 @@ The scenarios run one after the other on one cluster, the page first. `page` is 
 after the repair. protect_setup.py has `flags`, `outside` and `database`, and protect_upgrade.py has `upgrade`.
 `year-servers` (protect_servers.py) and `year-changes` (protect_changes.py) go on with the installation that they find,
 or make one. They change the cluster's members, so no other scenario can follow them. `lease` (protect_lease.py) makes
-an installation without BMCs, and must be last too. JOB limits these three to some jobs.
+an installation without BMCs, and must be last too. JOB limits these three to some jobs, and
+`SCENARIO:not:JOB,...` to all others.
 
     APELORA_TEST_NO_CUTS=1       skips the failure that follows each job
     APELORA_TEST_KEEP_LAB=1      keeps the lab afterwards, for trials by hand
@@ -186,8 +187,10 @@ YEARS = {"year-servers": protect_servers.YEAR, "year-changes": protect_changes.Y
 
 def parse(scenario: str) -> Callable[[Lab], Cases]:
     name, _, listed = scenario.partition(":")
-    jobs = listed.split(",") if listed else []
+    jobs = listed.removeprefix("not:").split(",") if listed else []
     if name in YEARS and set(jobs) <= set(YEARS[name].names()):
+        if listed.startswith("not:"):
+            jobs = [job for job in YEARS[name].names() if job not in jobs]
         return functools.partial(YEARS[name].cases, chosen=jobs)
     if scenario in ALL:
         return ALL[scenario]

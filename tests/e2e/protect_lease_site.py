@@ -12,15 +12,16 @@ from harness import equal
 from incus_cluster import Instance, lives, ran_once
 from protect_failure import recovery_has_ended
 from protect_lab import PATIENCE, Host, Lab
-from protect_operator import all_are_protected
 from protect_power import Server
-from protect_setup import knows_it_runs, leader, wait
+from protect_setup import knows_it_runs, leader, verdict, wait
 from protect_switch import Storage
 
 # In seconds. Frames that were sent in time may be seen a moment later.
 LEASE, UNDER_WAY = 40, 0.5
 # The time in which a container that waits for its storage does not count as stalled.
 LONGEST_PAUSE = 10
+# A server that fails so often within so many seconds is reported as flapping. The report may last a little longer.
+FLAPS, FLAP_WINDOW = 3, 1200
 AGENT = "apelora-lease.service"
 
 
@@ -88,8 +89,18 @@ class Site:
         for writer in self.writers.values():
             wait(functools.partial(knows_it_runs, first, writer.name), f"Apelora knows {writer}")
         wait(lambda: [one["is_protected"] for one in shown(first).values()] == [True] * 3, "all members are armed")
-        all_are_protected(self.lab)
+        for server in self.servers:
+            wait(functools.partial(self.is_protected, server.host), f"{server.name} calls all servers protected")
         equal([has_valve(server.host) for server in self.servers], [True] * 3, "the kernels' valves")
+
+    def is_protected(self, host: Host) -> bool:
+        """Whether nothing is at risk, apart from the servers that the jobs have made fail again and again."""
+        status, since = verdict(host), time.time() - FLAP_WINDOW
+        flapping = [[one.name] for one in self.servers if sum(at > since for at in one.ends) >= FLAPS]
+        risks = [one for one in status.get("findings", []) if one["level"] != "protected"]
+        return status.get("protected") == len(self.servers) and all(
+            one["code"] == "flapping" and one["members"] in flapping for one in risks
+        )
 
     def leading(self) -> Server:
         name = wait(lambda: leader(self.servers[0].host), "a worker leads")
