@@ -149,13 +149,9 @@ impl Situation<'_> {
             let unprotected = Condition::new(MemberState::Unprotected, format!("running, but {cause}"));
             unprotected.with_needs_person(true).with_reason(reason.as_str())
         };
-        let without_bmc = |reason: ReasonCode, cause: String| {
-            let unprotected = unprotected(reason, cause);
-            if !self.is_protected_by_lease() {
-                return unprotected;
-            }
-            Condition { state: MemberState::Healthy, ..unprotected }
-                .with_clause("only its network lease protects it")
+        let without_bmc = |reason: ReasonCode, cause: String| match self.is_protected_by_lease() {
+            true => unprotected(reason, cause).with_clause("only its network lease protects it"),
+            false => unprotected(reason, cause),
         };
         if self.facts.mapped && self.facts.hardware == HardwareMatch::Different {
             let own_uuid = self.row.and_then(|row| row.hardware);
@@ -453,8 +449,7 @@ impl Situation<'_> {
         let off = format!("{verb} {ago} ago{source}");
         let restarts = RestartSummary::from_instances(self.instances);
         let progress = |state| {
-            let is_cut_off = !proof.kind.rules().stops_everything;
-            let sentence = format!("{off}, {}", restarts.describe(&self.facts.name, is_cut_off));
+            let sentence = format!("{off}, {}", restarts.describe(&self.facts.name, proof.kind.is_cut_off()));
             Condition::new(state, sentence).with_needs_person(restarts.needs_person())
         };
         let blocked = |cause: &str| {

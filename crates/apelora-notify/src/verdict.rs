@@ -30,7 +30,7 @@ const URGENT_WAIT: Duration = Duration::from_secs(20);
 /// How long a finding must last that a change of leader, a returning host or a failure's first seconds also cause.
 const PASSING_TIME: Duration = Duration::from_secs(60);
 /// The codes of those findings.
-const OFTEN_PASSING: [&str; 20] = [
+const OFTEN_PASSING: [&str; 19] = [
     "agent_silent",
     "arming",
     "configuration_unavailable",
@@ -39,7 +39,6 @@ const OFTEN_PASSING: [&str; 20] = [
     "not_joined",
     "cluster_unreadable",
     "leader_changes",
-    "lease_agent_silent",
     "not_armed",
     "not_checked_yet",
     "not_listed_yet",
@@ -336,6 +335,8 @@ fn passing_time(code: &str) -> Option<Duration> {
     match code {
         VALVE_CLOSED | INCUS_WAITS => Some(VALVE_TIME),
         "roster_changing" => Some(ROSTER_TIME),
+        // The leader has waited for the other half.
+        "lease_agent_silent" => Some(PASSING_TIME / 2),
         _ => OFTEN_PASSING.contains(&code).then_some(PASSING_TIME),
     }
 }

@@ -78,13 +78,17 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
     if has_code("instances_starting") {
         sentences.push("Not all instances run yet.".to_owned());
     }
+    let unusable = status.findings.iter().filter(|finding| finding.code == "bmc_unusable");
+    let unusable = Names::from_iter(unusable.flat_map(|finding| &finding.members).collect::<BTreeSet<_>>());
+    if !unusable.is_empty() {
+        sentences.push(format!("The {} of {unusable} cannot be used.", unusable.pick("BMC", "BMCs")));
+    }
     if has_code("bmc_maps_differ") {
         sentences.push("The workers' BMC maps differ.".to_owned());
     }
     for (codes, sentence) in [
         (&["not_joined"][..], "Not every server has joined."),
         (&["lease_agent_silent", "peers_unheard", "roster_unusable"], "The network lease has a fault."),
-        (&["bmc_unusable"], "A BMC cannot be used."),
         (&["roster_changing"], "The roster is being changed."),
         (&["no_shutdown_lock"], "A clean reboot would be switched off."),
         (

@@ -197,19 +197,19 @@ fn a_member_that_runs() {
 }
 
 #[test]
-fn an_armed_member_whose_bmc_fails_is_not_called_unprotected() {
+fn an_armed_member_whose_bmc_fails_says_that_its_lease_protects_it() {
     let mut case = MemberCase::new("Online").with_instance("web", None, None, "");
     case.check =
         Some(CheckStatus { age_ms: 0, reason: Some("bmc_unreachable".into()), detail: String::new() });
     let bar = crate::network_lease::BarFacts { is_known_to_all: true, restarts: true, ..Default::default() };
+    let says_so =
+        |case: &MemberCase| case.condition().sentence.ends_with("; only its network lease protects it");
     case.facts().network_lease = Some(bar);
-    assert_eq!(case.condition().state, MemberState::Unprotected);
+    assert!(!says_so(&case));
     case.facts().network_lease = Some(crate::network_lease::BarFacts { armed_boot: Some(1), ..bar });
-    let condition = case.condition();
-    assert_eq!((condition.state, condition.needs_person), (MemberState::Healthy, true));
-    assert!(condition.sentence.ends_with("says more; only its network lease protects it"), "{condition:?}");
+    assert!(says_so(&case) && case.condition().needs_person);
     case.instances[0].valve_gap = Some("storage".into());
-    assert_eq!(case.condition().state, MemberState::Unprotected);
+    assert!(!says_so(&case));
 }
 
 #[test]

@@ -11,7 +11,7 @@ fn each_finding_is_announced_only_after_its_usual_time() {
     for (code, level, usual, severity) in [
         ("valve_closed", Level::Down, 5, Severity::Critical),
         ("incus_waits", Level::Down, 5, Severity::Critical),
-        ("lease_agent_silent", Level::AtRisk, 55, Severity::Warning),
+        ("lease_agent_silent", Level::AtRisk, 25, Severity::Warning),
         ("peers_unheard", Level::AtRisk, 55, Severity::Warning),
         ("not_armed", Level::AtRisk, 55, Severity::Warning),
         ("successor_lacks_agents", Level::AtRisk, 55, Severity::Warning),

@@ -87,7 +87,11 @@ fn one_way_is_enough_and_the_other_gets_a_finding() {
         "4 of 4 servers are protected. s2 depends on its BMC. Nothing is needed from you.",
     );
     cluster.break_bmc("s1");
-    cluster.assert(1, true, "4 of 4 servers are protected. s2 depends on its BMC. A BMC cannot be used.");
+    cluster.assert(
+        1,
+        true,
+        "4 of 4 servers are protected. s2 depends on its BMC. The BMC of s1 cannot be used.",
+    );
     assert_eq!(cluster.findings(), ["bmc_unusable s1", "needs_bmc s2"]);
     assert_eq!(
         cluster.sentence("needs_bmc"),
@@ -96,7 +100,7 @@ fn one_way_is_enough_and_the_other_gets_a_finding() {
     assert_eq!(cluster.protection("s1").unwrap(), "network lease");
 
     cluster.break_bmc("s2");
-    cluster.assert(1, true, "3 of 4 servers are protected. A BMC cannot be used.");
+    cluster.assert(1, true, "3 of 4 servers are protected. The BMC of s1 cannot be used.");
     assert_eq!(cluster.findings(), ["bmc_unreachable s2", "bmc_unusable s1", "needs_bmc s2"]);
     assert_eq!(cluster.protection("s2"), None);
 }

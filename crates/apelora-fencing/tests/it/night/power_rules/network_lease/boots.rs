@@ -155,7 +155,7 @@ fn a_boot_that_was_opened_by_hand_has_not_waited_and_its_double_run_is_told() {
         it.fault(Fault::Partition(Partition::Everything));
         let confirm = ScriptEvent::Confirm { target: VICTIM, checks_power: false };
         it.0.schedule(it.0.now + 60_000, Action::Script(confirm));
-        it.within(150, |it| !it.nothing_started());
+        it.within(150, |it| it.0.guests.all.iter().any(|guest| guest.runs_on.len() == 2));
         it.wait(30);
         it.lease_fault(LeaseFault::PortBlocked(0));
         it.fault(Fault::Reconnect);
