@@ -379,6 +379,20 @@ def a_barred_member_closes_and_refuses_to_open_and_its_next_boot_is_free() -> No
 
 
 @scenario
+def a_member_without_an_agent_learns_of_its_bar_before_it_opens() -> None:
+    with armed() as site:
+        s1 = site.s1
+        time.sleep(3)
+        s1.signal("KILL", "agent")
+        killed = time.time()
+        site.s3.order(bar=(0, 1))
+        closes(site, killed)
+        refusal = s1.run("open")
+        assert refusal.returncode == 1 and "barred" in refusal.stderr, refusal
+        is_closed_since(site, time.time())
+
+
+@scenario
 def a_person_opens_the_valve_without_agent_holder_nft_and_peers() -> None:
     with armed() as site:
         s1 = site.s1

@@ -1,17 +1,23 @@
 //! The commands for people and for the package's scripts. They need neither the agent nor the peers.
 
 use std::io;
+use std::time::Duration;
 
-use apelora_lease::Phase;
+use apelora_lease::wire::LEADER;
+use apelora_lease::{Message, Phase};
 
 use crate::control::{self, Held};
 use crate::notice::{self, Topic};
 use crate::paths::{Flag, Paths};
 use crate::process::Daemon;
+use crate::sockets::Sockets;
 use crate::state::{self, State};
-use crate::{Result, agent, clock, gate};
+use crate::{Result, agent, clock, gate, process, rules};
 
 const NEVER_ON: &str = "The network lease was never switched on for this host.";
+/// How long the peers may take to say that this boot is barred, and how often they are asked meanwhile.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
+const ASK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The state on disk; damaged if the disk fails.
 fn read_state(paths: &Paths) -> Result<State> {
@@ -28,9 +34,36 @@ fn is_barred(paths: &Paths, state: &State) -> bool {
         || matches!(state, State::Valid(it) if it.is_barred && clock::boot_id().is_ok_and(|id| id == it.kernel))
 }
 
+/// Whether a peer that can be reached has barred this boot. The agent does not learn that while it is dead or deaf.
+fn is_barred_by_a_peer(state: &State) -> Option<bool> {
+    let State::Valid(stored) = state else { return None };
+    let seat =
+        stored.seat.filter(|_| stored.is_armed && clock::boot_id().is_ok_and(|id| id == stored.kernel))?;
+    let sockets = Sockets::bind(&stored.roster, seat, 0).ok()?.speaking_as(LEADER);
+    let (nonce, end) = (u64::from(rules::secret().ok()?), clock::now() + ANSWER_TIME);
+    let mut silent: Vec<_> =
+        stored.roster.seats().map(|(peer, _)| peer).filter(|peer| *peer != seat).collect();
+    while !silent.is_empty() && clock::now() < end {
+        silent.iter().for_each(|peer| sockets.send(*peer, &Message::Check(nonce, None)));
+        process::wait_for(sockets.sources(), ASK_INTERVAL);
+        for received in sockets.receive() {
+            if let Message::Report(answered, report) = received.message
+                && answered == nonce
+            {
+                if report.peers.get(usize::from(seat)).is_some_and(|record| record.bar >= stored.boot) {
+                    return Some(true);
+                }
+                silent.retain(|peer| *peer != received.from);
+            }
+        }
+    }
+    Some(false)
+}
+
 /// Removes the valve and lets Incus start.
 pub fn open(paths: &Paths) -> Result<String> {
-    if is_barred(paths, &read_state(paths)?) {
+    let state = read_state(paths)?;
+    if is_barred(paths, &state) || is_barred_by_a_peer(&state) == Some(true) {
         return Err(
             "This member's boot is barred, so its instances may run elsewhere. Its valve stays closed. \
                     Restart the host with `systemctl reboot --force --force`."

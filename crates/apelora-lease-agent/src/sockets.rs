@@ -45,6 +45,11 @@ impl Sockets {
         Ok(Self { roster: roster.clone(), seat, wire: Wire::new(roster, seat), bound, port })
     }
 
+    /// Sends and receives as `sender`, from the same addresses.
+    pub fn speaking_as(self, sender: Seat) -> Self {
+        Self { wire: Wire::new(&self.roster, sender), ..self }
+    }
+
     pub const fn port(&self) -> u16 {
         self.port
     }

@@ -49,7 +49,7 @@ fn ask(roster: &Roster) -> Result<Round, CommandError> {
 
 fn open_valve(is_confirmed: bool, environment: &EnvVars) -> Result<(), CommandError> {
     let warning = format!(
-        "This host will send again, and start Incus, although no peer has promised it a lease. The others may count it \
+        "This host will send again, and start Incus, with or without a lease. The others may count it \
          as off, and may have started its instances elsewhere. IF THEY HAVE, {DOUBLE_RUN_WARNING}. Go on only if you \
          have seen that no other member runs them. Otherwise reboot this host, and mend its network."
     );
