@@ -133,6 +133,8 @@ pub enum Unarmed {
     NotInRoster,
     /// Its boot is barred.
     Barred,
+    /// Its peers have barred it, but it has answered the cluster after its lease had ended.
+    OutlivedBar,
     /// Its agent has only just stopped answering, as at the beginning of every failure.
     AgentJustSilent,
     /// Its agent does not answer.
@@ -168,6 +170,7 @@ impl Unarmed {
                 "it takes no part in the network lease; run `apelora network-lease enable` again"
             }
             Self::Barred => "its boot is barred, so it sends nothing until it has rebooted",
+            Self::OutlivedBar => "it runs without a valve, although the others have barred it; reboot it",
             Self::AgentJustSilent => "its agent has just stopped answering",
             Self::AgentSilent => {
                 "its agent does not answer; see `systemctl status apelora-lease` there, and open the agents' UDP port"

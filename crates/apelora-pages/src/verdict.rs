@@ -51,6 +51,7 @@ const RUNBOOKS: &[(&[&str], &str, &str)] = &[
             "valve_closed",
             "incus_waits",
             "barred",
+            "outlived_bar",
             "lease_agent_silent",
             "peers_unheard",
             "roster_changing",

@@ -88,7 +88,10 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
     }
     for (codes, sentence) in [
         (&["not_joined"][..], "Not every server has joined."),
-        (&["lease_agent_silent", "peers_unheard", "roster_unusable"], "The network lease has a fault."),
+        (
+            &["lease_agent_silent", "outlived_bar", "peers_unheard", "roster_unusable"],
+            "The network lease has a fault.",
+        ),
         (&["roster_changing"], "The roster is being changed."),
         (&["no_shutdown_lock"], "A clean reboot would be switched off."),
         (

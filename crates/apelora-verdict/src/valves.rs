@@ -57,7 +57,8 @@ pub(crate) fn closed(facts: &Facts<'_>) -> Vec<Finding> {
 pub(crate) fn warnings(facts: &Facts<'_>, leading: &CurrentPass<'_>) -> Vec<Finding> {
     let roster =
         leading.roster_problem.map(|problem| finding("roster_unusable", Level::AtRisk, problem.to_owned()));
-    let drafts = [roster, silent_agents(facts), unheard_peers(facts), roster_change(facts)];
+    let drafts =
+        [roster, outlived_bars(facts), silent_agents(facts), unheard_peers(facts), roster_change(facts)];
     drafts
         .into_iter()
         .flatten()
@@ -71,12 +72,25 @@ pub(crate) fn unarmed(facts: &Facts<'_>, why: Unarmed) -> Names {
     facts.members().filter(is_meant).filter(|server| !server.is_locked).map(|server| server.name).collect()
 }
 
+fn outlived_bars(facts: &Facts<'_>) -> Option<Draft> {
+    let names = unarmed(facts, Unarmed::OutlivedBar);
+    (!names.is_empty()).then(|| {
+        let sentence = format!(
+            "{names} {} without a valve, although the other members have barred {}, as after `open-valve`. Such a server \
+             may close its valve and reboot as soon as its agent hears them. Move its instances away, and reboot it.",
+            names.pick("runs", "run"),
+            names.pick("it", "them")
+        );
+        finding("outlived_bar", Level::AtRisk, sentence).about(&names)
+    })
+}
+
 fn silent_agents(facts: &Facts<'_>) -> Option<Draft> {
     let names = unarmed(facts, Unarmed::AgentSilent);
     (!names.is_empty()).then(|| {
         let sentence = format!(
-            "The lease agent does not answer the worker on {names}. An armed member whose agent has stopped is cut off. \
-             See `systemctl status apelora-lease` there, and open the agents' UDP port."
+            "The lease agent does not answer the worker on {names}. If such a member is armed and hears no peer, its valve \
+             closes within 40 s. See `systemctl status apelora-lease` there, and open the agents' UDP port."
         );
         finding("lease_agent_silent", Level::AtRisk, sentence).about(&names)
     })
@@ -85,7 +99,8 @@ fn silent_agents(facts: &Facts<'_>) -> Option<Draft> {
 /// Names the agents that answer the worker, but not each other.
 fn unheard_peers(facts: &Facts<'_>) -> Option<Draft> {
     let takes_part = |server: &&Server<'_>| {
-        let is_apart = matches!(server.unarmed(), Some(Unarmed::NotInRoster | Unarmed::Barred));
+        let is_apart =
+            matches!(server.unarmed(), Some(Unarmed::NotInRoster | Unarmed::Barred | Unarmed::OutlivedBar));
         server.runs() && !server.is_locked && server.valve().is_some() && !is_apart
     };
     let (mut parts, mut members) = (Names::default(), BTreeSet::new());

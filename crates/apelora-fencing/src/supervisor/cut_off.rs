@@ -78,7 +78,7 @@ impl Supervisor {
     /// Whether a member that holds no endless promises has answered the cluster after its lease had ended.
     ///
     /// It has no valve then: somebody has opened it by hand, or has reinstalled the server.
-    fn has_outlived_lease(&self, now: BootTime, view: &ClusterView, member: &MemberName) -> bool {
+    pub(super) fn has_outlived_lease(&self, now: BootTime, view: &ClusterView, member: &MemberName) -> bool {
         let ended_at = self.tracker.members.get(member).and_then(|tracked| tracked.lease_ended_at);
         let heartbeat = view.listed(member).and_then(|listed| listed.heartbeat);
         let heard_at = heartbeat.map(|heartbeat| view.requested_at().earlier(heartbeat.age));

@@ -53,7 +53,10 @@ impl Supervisor {
         let name = member.as_str();
         let report = match round.report(name) {
             _ if !round.has(name) => return Some(Unarmed::NotInRoster),
-            _ if round.standing(name).is_barred() => return Some(Unarmed::Barred),
+            _ if round.standing(name).is_barred() => {
+                let sends = self.view().is_some_and(|view| self.has_outlived_lease(now, view, member));
+                return Some(if sends { Unarmed::OutlivedBar } else { Unarmed::Barred });
+            }
             None => {
                 let since = self.tracker.members.get(member).and_then(|tracked| tracked.agent_silent_since);
                 let is_new = since.is_some_and(|since| now.since(since) < AGENT_TOLERANCE);

@@ -215,6 +215,23 @@ fn a_server_that_was_opened_by_hand_is_not_called_cut_off() {
 }
 
 #[test]
+fn a_barred_server_that_was_opened_by_hand_calls_a_person() {
+    play_armed(no_bmc, |it| {
+        it.lease_fault(LeaseFault::PortBlocked(END));
+        it.step_until(super::BARRED_AND_RESTARTED_IN, |it| it.bars() == 1);
+        it.0.guests.placement.closed = (0..5).collect();
+        it.wait(5);
+        it.lease_fault(LeaseFault::OpenedByHand);
+        it.within(40, |it| {
+            it.is_unarmed(Unarmed::OutlivedBar) && it.condition().state == MemberState::Healthy
+        });
+        let findings = it.0.verdict(false).unwrap().findings;
+        assert!(findings.iter().any(|it| it.code == "outlived_bar" && it.needs_person), "{findings:#?}");
+        assert!(findings.iter().all(|it| !it.sentence.contains("sends nothing")), "{findings:#?}");
+    });
+}
+
+#[test]
 fn a_server_that_was_opened_by_hand_is_protected_again_once_its_agent_is_back() {
     play_armed(no_bmc, |it| {
         it.lease_fault(LeaseFault::Killed(150_000));
