@@ -163,6 +163,9 @@ pub struct Explanation {
     pub judged: Option<MemberVerdict>,
     /// The results of all guards, in order.
     pub guards: Vec<GuardOutcome>,
+    /// The member's network lease. Absent while that is off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network_lease: Option<crate::NetworkLease>,
     /// The input of the decision, for all members. `apelora fence replay` can repeat the decision with it.
     #[schema(value_type = Object)]
     pub world: Option<Value>,

@@ -34,6 +34,11 @@ pub struct NetworkLease {
 }
 
 impl NetworkLease {
+    /// Whether the member's boot is barred, by the word of its peers or its own agent.
+    pub fn is_barred(&self) -> bool {
+        self.unarmed == Some(OpenEnum::Known(Unarmed::Barred))
+    }
+
     /// What is known if the leader's report is outdated.
     pub fn outdated() -> Self {
         Self {

@@ -93,7 +93,8 @@ fn silent(name: &str, roster: &Roster) -> String {
 
 fn silent_or_failed(name: &str, roster: &Roster) -> String {
     format!(
-        "{}. If it has failed, wait until it is proven off, or use `apelora member confirm-off {name}`",
+        "{}. Only its own agent can confirm its release, so install the package again if it was removed. If it has \
+         failed, wait until it is proven off, or use `apelora member confirm-off {name}`",
         silent(name, roster)
     )
 }
@@ -105,7 +106,9 @@ fn behind(name: &str) -> String {
 /// A change that is bound to be refused must not take the protection away meanwhile.
 fn before_release(roster: &Roster, round: &Round, facts: &Facts) -> Step {
     if let Some((name, _)) = remaining(round, facts).find(|(name, _)| round.standing(name).is_barred()) {
-        return Step::Refuse(vec![format!("{name} is barred; wait until `apelora status` calls it off")]);
+        return Step::Refuse(vec![format!(
+            "{name} is barred; wait until `apelora status` calls it off, or do what that says"
+        )]);
     }
     let fault = |(name, report): (&str, Option<&Report>)| match report {
         None => Some(silent_or_failed(name, roster)),
@@ -170,6 +173,12 @@ fn after_trial(roster: &Roster, round: &Round, waited: Duration) -> Step {
         return Step::Enter(Phase::On);
     }
     causes.extend(hindrances);
+    // An agent that finds addresses of two members on its host takes no seat.
+    if !round.is_complete() && roster.members.iter().any(|member| member.addresses.len() > 1) {
+        causes.push(
+            "a member also stays silent if --member-address has given its address to another".to_owned(),
+        );
+    }
     Step::Refuse(causes)
 }
 

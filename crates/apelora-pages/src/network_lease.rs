@@ -11,7 +11,7 @@ const MANUAL: &str = "network-lease";
 
 /// Whether the member's boot is barred.
 pub(crate) fn is_barred(member: &Member) -> bool {
-    member.network_lease.as_ref().is_some_and(|lease| lease.unarmed == Some(OpenEnum::Known(Unarmed::Barred)))
+    member.network_lease.as_ref().is_some_and(NetworkLease::is_barred)
 }
 
 /// Renders the state of the valve.

@@ -76,7 +76,7 @@ pub fn read_roster(path: &Path) -> Result<Option<Roster>, String> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(format!(
             "the roster {path} cannot be read: {error}; it must be a file that root and the group apelora-worker \
-             may read"
+             may read, so commands need root"
         )),
         Ok(_) => Roster::parse(&String::from_utf8_lossy(&bytes))
             .map(Some)

@@ -150,3 +150,10 @@ fn a_trial_passes_only_if_every_member_takes_part_and_one_can_arm() {
     let one = with_s3(Phase::Trial, hindered);
     assert_eq!((next(same, &one), next(same, &late(&one))), (Step::Wait, Step::Enter(Phase::On)));
 }
+
+#[test]
+fn a_failed_trial_with_a_second_network_names_the_option() {
+    let mut facts = with_s3(Phase::Trial, |_| None);
+    facts.present.as_mut().unwrap().0.members[0].addresses.push([10, 0, 1, 3].into());
+    assert_fails(Wanted::Same, &facts, "--member-address");
+}

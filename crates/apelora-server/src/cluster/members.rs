@@ -105,6 +105,7 @@ pub(super) async fn explain(
         condition: condition::for_member(&snapshot, &name).into(),
         judged: last_verdict(&snapshot, &name),
         guards: guards(&snapshot, &name),
+        network_lease: snapshot.network_lease(&name),
         world: snapshot.world().cloned(),
     }))
 }

@@ -143,8 +143,8 @@ const EXAMPLES: &[(&str, &str)] = &[
         "network-lease enable --member-address s1=10.0.1.1 --member-address s2=10.0.1.2 --member-address s3=10.0.1.3",
     ),
     (
-        "The members reach each other by routes that they learn with BGP",
-        "network-lease enable --open-port 179",
+        "SSH listens on the port 2222, and should answer behind a closed valve",
+        "network-lease enable --open-port 2222",
     ),
     ("What happened last?", "audit list --newest-first --limit 20"),
     ("What happened to s3?", "audit list --member s3"),

@@ -12,7 +12,7 @@ pub(crate) enum NetworkLeaseCommand {
     /// Switch the network lease on, or take in members that have changed.
     ///
     /// It says what can happen, asks, and tries each member's valve before any may arm. Options that are not given
-    /// stay as they are. After an interruption, repeat it.
+    /// stay as they are while the lease is on. After an interruption, repeat it.
     Enable(NetworkLeaseArgs),
     /// Switch the network lease off, once every member has confirmed its release.
     Disable {
@@ -38,8 +38,8 @@ pub(crate) struct NetworkLeaseArgs {
     /// UDP port on which the members renew their leases [default: 7386]
     #[arg(long, value_parser = value_parser!(u16).range(1..))]
     pub(crate) port: Option<u16>,
-    /// A port that passes a closed valve, because the lease itself needs it, as for BGP. It must carry no traffic of
-    /// instances or storage
+    /// A port that passes a closed valve, such as that of SSH if it is not 22. It must carry no traffic of instances
+    /// or storage
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
     pub(crate) open_port: Vec<u16>,
     /// A further address of a member, in a second network. Its address in the cluster always counts

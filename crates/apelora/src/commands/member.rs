@@ -116,7 +116,17 @@ fn detail_text(detail: &MemberDetail, status: Option<&Status>) -> String {
     let server = status.and_then(|status| status.server(&member.name));
     let mut text = heading(&member.name, &member.condition, &detail.leader);
     let summary = [
-        ("state", Some(status::state_text(member.condition.state, member.is_cut_off()).to_owned())),
+        (
+            "state",
+            Some(
+                status::state_text(
+                    member.condition.state,
+                    member.is_cut_off(),
+                    member.network_lease.as_ref(),
+                )
+                .to_owned(),
+            ),
+        ),
         ("protected", server.map(status::protection_text)),
         ("protected by", server.and_then(ServerStatus::protection)),
         ("instances", server.map(|server| server.instances.to_string())),
@@ -338,12 +348,17 @@ pub(super) fn explain(args: FenceExplainArgs, environment: EnvVars) -> Result<()
                 ("status", decision.status.as_ref().map_or("not listed", ListedStatus::as_str).to_owned()),
                 ("action", decision.action.to_string()),
                 ("because", decision.sentence.clone()),
-            ],
+            ]
+            .into_iter()
+            .chain(explanation.network_lease.as_ref().map(|lease| ("network lease", lease.clause.clone()))),
             terminal_width(),
         )),
     }
     if !explanation.guards.is_empty() {
         push_section(&mut text, "Guards", &guards_text(&explanation.guards));
+        if explanation.network_lease.is_some() {
+            text.push_str("\n\nThe guards about the BMC forbid only a power-off, and not the proof by the network lease.");
+        }
     }
     print(format, &text, &explanation)
 }

@@ -4,7 +4,7 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use apelora_client::Client;
-use apelora_client::api::{Finding, Instances, Level, OpenEnum, ServerStatus, Status};
+use apelora_client::api::{Finding, Instances, Level, NetworkLease, OpenEnum, ServerStatus, Status};
 use apelora_fencing::condition::MemberState;
 
 use super::api_client;
@@ -100,7 +100,9 @@ pub(super) fn render(status: &Status, max_width: Option<usize>) -> String {
 pub(super) fn server_table(servers: &[ServerStatus], max_width: Option<usize>) -> String {
     let table = Table::new(servers)
         .column("Server", Fit::Full, |server| &server.name)
-        .column("State", Fit::Full, |server| state_text(server.state, server.cut_off))
+        .column("State", Fit::Full, |server| {
+            state_text(server.state, server.cut_off, server.network_lease.as_ref())
+        })
         .column("Instances", Fit::Full, |server| server.instances);
     let table = match servers.iter().any(|server| server.health.is_some()) {
         true => table.optional("Health", Fit::Full, |server| server.health.as_ref()),
@@ -119,12 +121,13 @@ pub(super) fn protection_text(server: &ServerStatus) -> String {
     }
 }
 
-pub(super) const fn state_text(state: MemberState, is_cut_off: bool) -> &'static str {
+pub(super) fn state_text(state: MemberState, is_cut_off: bool, lease: Option<&NetworkLease>) -> &'static str {
     match state {
         MemberState::ProvenOff | MemberState::RestartingElsewhere if is_cut_off => "cut off",
         MemberState::Healthy | MemberState::Unprotected => "running",
         MemberState::NotProvenOff | MemberState::Silent => "silent",
         MemberState::ProvenOff | MemberState::RestartingElsewhere => "off",
+        MemberState::BeingSwitchedOff if lease.is_some_and(NetworkLease::is_barred) => "being cut off",
         MemberState::BeingSwitchedOff => "being switched off",
         MemberState::Booting => "booting",
         MemberState::Locked => "locked",

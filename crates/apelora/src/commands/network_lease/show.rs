@@ -94,6 +94,9 @@ fn rows<'a>(roster: &'a Roster, round: &'a Round) -> Vec<Row<'a>> {
 
 fn notes(row: &Row<'_>) -> Option<String> {
     let notes = [
+        row.valve.is_none().then(|| {
+            "unless it is off, look at its firewall and `systemctl status apelora-lease`".to_owned()
+        }),
         (row.valve == Some(Valve::NotEnrolled)).then(|| "run `apelora network-lease enable`".to_owned()),
         row.hindrance.map(|hindrance| format!("cannot arm: {hindrance}")),
         (!row.unheard.is_empty()).then(|| format!("does not hear {}", joined(&row.unheard))),
