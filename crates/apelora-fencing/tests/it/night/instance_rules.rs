@@ -356,11 +356,13 @@ impl Night {
             .filter(|(key, _)| key.instance == guest.id)
             .map(|(_, (row, _, _))| row)
             .collect();
-        if self.is_single_fault || rows.is_empty() || rows.iter().any(|row| row.start) {
+        // An instance that counts as stopped stays on an evacuated server, and gets no row.
+        let is_parked = self.site.servers[guest.location].evacuated;
+        if self.is_single_fault || (rows.is_empty() && !is_parked) || rows.iter().any(|row| row.start) {
             return None;
         }
         if !guest.settings.was_running {
-            return Some(LOOKS_STOPPED[0]);
+            return (!rows.is_empty()).then_some(LOOKS_STOPPED[0]);
         }
         let is_unseen = rows.iter().all(|row| !row.moved && row.target.is_none())
             && self.tables.stored_settings(&guest.id).is_some_and(|stored| !stored.was_running);

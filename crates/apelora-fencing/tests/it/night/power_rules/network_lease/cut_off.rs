@@ -218,7 +218,7 @@ fn a_server_that_was_opened_by_hand_is_not_called_cut_off() {
 fn a_barred_server_that_was_opened_by_hand_calls_a_person() {
     play_armed(no_bmc, |it| {
         it.lease_fault(LeaseFault::PortBlocked(END));
-        it.step_until(super::BARRED_AND_RESTARTED_IN, |it| it.bars() == 1);
+        it.step_until(BARRED_AND_RESTARTED_IN, |it| it.bars() == 1);
         it.0.guests.placement.closed = (0..5).collect();
         it.wait(5);
         it.lease_fault(LeaseFault::OpenedByHand);
