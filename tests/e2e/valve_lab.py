@@ -37,6 +37,9 @@ SO_TIMESTAMPNS, CLONE_NEWNET, ETH_P_ALL = 35, 0x40000000, 3
 LIBC = ctypes.CDLL(None)
 NUMBERS = itertools.count()
 
+# The name in a frame of valve_sender.py. A checksum before it may read `<<` too.
+TAG = re.compile(rb"<<([\w-]+)>>")
+
 
 def isolate() -> None:
     """Starts this script again in namespaces of its own, with whose end everything that it has made vanishes."""
@@ -307,7 +310,8 @@ class Site:
             sniffer = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(ETH_P_ALL))
         sniffer.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
         sniffer.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 22)
-        threading.Thread(target=self.count, args=(sniffer,), daemon=True).start()
+        self.counter = threading.Thread(target=self.count, args=(sniffer,), daemon=True)
+        self.counter.start()
         rules = self.s1.sh("nft list table inet apelora_valve_spare")
         mark = re.findall(r"meta mark set (0x\w+)", rules)[0]
         self.s1.spawn(f"exec {sys.executable} {pathlib.Path(__file__).with_name('valve_sender.py')} {self.name} {mark}")
@@ -315,13 +319,14 @@ class Site:
     def count(self, sniffer: socket.socket) -> None:
         while True:
             frame, [(_, _, stamp)], _, (device, _, kind, *_) = sniffer.recvmsg(200, 64)
-            if device.startswith("p1") and kind != socket.PACKET_OUTGOING and (tag := re.search(rb"<<(.+?)>>", frame)):
+            if device.startswith("p1") and kind != socket.PACKET_OUTGOING and (tag := TAG.search(frame)):
                 seconds, nanoseconds = struct.unpack("qq", stamp)
                 way = "tunnelled-" if frame[30:34] == socket.inet_aton(TUNNEL_END) else ""
                 self.arrivals.setdefault(way + tag[1].decode(), []).append(seconds + nanoseconds / 1e9)
 
     def since(self, moment: float) -> set[str]:
         """The kinds of frames that have arrived since then."""
+        assert self.counter.is_alive(), "nothing counts the frames, so their absence shows nothing"
         return {kind for kind, times in list(self.arrivals.items()) if times and times[-1] > moment}
 
     def cut(self) -> float:
