@@ -15,8 +15,9 @@ use crate::state::{self, State};
 use crate::{Result, agent, clock, gate, process, rules};
 
 const NEVER_ON: &str = "The network lease was never switched on for this host.";
-/// How long the peers may take to say that this boot is barred, and how often they are asked meanwhile.
+/// How long `open` waits for the peers' reports.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
+/// The longest time until a silent peer is asked again.
 const ASK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The state on disk; damaged if the disk fails.

@@ -1,8 +1,9 @@
 //! Asks the kernel about devices, addresses and routes, and deletes tables without `nft`.
 //!
 //! The numbers are those of `linux/netlink.h`, `rtnetlink.h`, `if_link.h`, `if_addr.h` and `netfilter/nf_tables.h`.
-//! `netlink-packet-route` decodes every attribute, and one that it does not expect has failed whole messages. That
-//! would close a valve after a kernel update, so only the few attributes that are needed are read here.
+//!
+//! The crate `netlink-packet-route` is not used, because it rejects a whole message if it cannot decode one attribute.
+//! A kernel update could then close a valve. This module reads only the attributes that it needs.
 
 use std::io;
 use std::net::IpAddr;

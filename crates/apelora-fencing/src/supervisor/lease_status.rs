@@ -14,7 +14,7 @@ use crate::{BootTime, MemberName, OpenEnum};
 const AGENT_TOLERANCE: Duration = Duration::from_secs(30);
 
 impl Supervisor {
-    /// Notes since when each agent has not answered.
+    /// Records when each silent agent stopped answering.
     pub(super) fn remember_silent_agents(&mut self, began: BootTime, round: &Round) {
         for (name, report) in round.members() {
             if let Some(tracked) = self.tracker.members.get_mut(&MemberName::from(name)) {
