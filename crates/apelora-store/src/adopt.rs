@@ -103,7 +103,12 @@ impl Store {
             let pools = open_for_upgrade(config).await?;
             let install = async {
                 let mut conn = pools.writer(None).await?;
-                for statement in guard_statements(conn.engine()) {
+                for mut statement in guard_statements(conn.engine()) {
+                    // MySQL cannot replace a trigger.
+                    if conn.is_mysql() {
+                        conn.run(format!("DROP TRIGGER IF EXISTS {GUARD_TRIGGER}")).await?;
+                        statement = statement.replacen("OR REPLACE ", "", 1);
+                    }
                     conn.run(statement).await?;
                 }
                 Ok::<_, DbError>(())
@@ -158,7 +163,7 @@ async fn open_existing(config: &StoreConfig) -> Result<Pools, ConnectError> {
 fn not_ironic_error(database: &str) -> ConnectError {
     ConnectError::Schema(format!(
         "the database {database} is not Ironic's: it has no table alembic_version with a revision. Give the URL \
-         under [database]connection in ironic.conf, with mysql:// instead of mysql+pymysql://"
+         under [database]connection in ironic.conf"
     ))
 }
 
@@ -410,7 +415,7 @@ async fn drop_own_schema(mut conn: Conn, tables: Vec<String>) -> Result<u64, DbE
         cleared = conn.execute(Sql::plain(clear_faults)).await?;
     }
     let on_table = if engine == Engine::MariaDb { " ON nodes" } else { "" };
-    conn.run(format!("DROP INDEX IF EXISTS {MAINTENANCE_INDEX}{on_table}")).await?;
+    schema::run_change(&mut conn, format!("DROP INDEX IF EXISTS {MAINTENANCE_INDEX}{on_table}")).await?;
     // The migration table goes first: after an interruption, `apelora adopt` then recreates what is missing.
     for table in &tables {
         conn.run(format!("DROP TABLE IF EXISTS {table}")).await?;

@@ -1,6 +1,7 @@
 //! Database URL, connection limits and timeouts.
 
 mod server_url;
+mod tls_parameters;
 
 use std::fmt;
 use std::path::PathBuf;
@@ -18,7 +19,7 @@ pub enum Engine {
     Sqlite,
     /// PostgreSQL.
     Postgres,
-    /// MariaDB, as a single server or a Galera cluster.
+    /// MariaDB or MySQL, as a single server or a Galera cluster. The URL does not tell them apart.
     MariaDb,
 }
 
@@ -46,7 +47,7 @@ impl DatabaseUrl {
     /// Parses a URL.
     ///
     /// Accepts `sqlite://relative/path`, `sqlite:///absolute/path`, `postgresql://`, `postgres://`, `mysql://` and
-    /// `mariadb://`.
+    /// `mariadb://`. The URL of a server may be written for SQLAlchemy, as in `ironic.conf`.
     ///
     /// # Errors
     /// Returns [`ConnectError::Url`] if the URL is invalid. The message does not repeat the URL.
@@ -54,11 +55,14 @@ impl DatabaseUrl {
         let (scheme, rest) = url
             .split_once("://")
             .ok_or_else(|| invalid_url("it has no scheme; use sqlite://PATH, postgresql:// or mysql://"))?;
-        let engine = match scheme {
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '+' || c == '_';
+        // SQLAlchemy names its driver, as in `mysql+pymysql`.
+        let dialect = scheme.split_once('+').filter(|_| scheme.chars().all(is_plain)).map(|(name, _)| name);
+        let engine = match dialect.filter(|name| *name != "sqlite").unwrap_or(scheme) {
             "sqlite" => Engine::Sqlite,
             "postgresql" | "postgres" => Engine::Postgres,
             "mysql" | "mariadb" => Engine::MariaDb,
-            other if other.chars().all(|c| c.is_ascii_alphanumeric() || c == '+') => {
+            other if other.chars().all(is_plain) => {
                 return Err(invalid_url(&format!(
                     "scheme '{other}' is not one of sqlite, postgresql and mysql"
                 )));
@@ -75,8 +79,9 @@ impl DatabaseUrl {
         if engine == Engine::Sqlite {
             return Ok(Self { engine, url: rest.into(), redacted: url.to_owned(), ignored: Vec::new() });
         }
+        let rest = if dialect.is_some() { server_url::encode_password(rest) } else { rest.to_owned() };
         let ServerUrl { for_driver, redacted, ignored } =
-            ServerUrl::parse(engine, rest).map_err(invalid_url)?;
+            ServerUrl::parse(engine, &rest).map_err(invalid_url)?;
         // The driver accepts only one URL scheme for each engine.
         let driver_scheme = if engine == Engine::Postgres { "postgresql" } else { "mysql" };
         let url = format!("{driver_scheme}://{for_driver}").into();
@@ -182,6 +187,19 @@ mod tests {
         assert!(!format!("{url:?}").contains("s3cret"));
         let url = DatabaseUrl::parse("mariadb://me:s3@cret@db/x").unwrap();
         assert_eq!((url.engine(), url.to_string().as_str()), (Engine::MariaDb, "mariadb://me@db/x"));
+    }
+
+    #[test]
+    fn the_url_of_ironic_is_read_as_sqlalchemy_does() {
+        let url = DatabaseUrl::parse("mysql+pymysql://ironic:a/b#c?d%40@db/ironic?charset=utf8").unwrap();
+        assert_eq!(url.expose(), "mysql://ironic:a%2Fb%23c%3Fd%40@db/ironic");
+        assert_eq!(url.to_string(), "mysql+pymysql://ironic@db/ironic");
+        assert!(url.ignored.is_empty());
+        for scheme in ["mariadb+pymysql", "mysql+mysqldb", "postgresql+psycopg2"] {
+            assert!(DatabaseUrl::parse(&format!("{scheme}://db:1/x")).is_ok(), "{scheme}");
+        }
+        let error = DatabaseUrl::parse("mysql+me:s3cret://db/x").unwrap_err().to_string();
+        assert!(!error.contains("s3cret"), "{error}");
     }
 
     #[test]

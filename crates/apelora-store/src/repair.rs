@@ -18,7 +18,8 @@ pub(crate) const BATCH_SIZE: usize = 100;
 /// is compared, because `nodes.maintenance_reason` may be truncated.
 ///
 /// To stay fast, the query scans only the active entries and the index on `nodes.maintenance`.
-fn select_contradictions(engine: Engine, after: i64) -> Sql {
+fn select_contradictions(conn: &Conn, after: i64) -> Sql {
+    let engine = conn.engine();
     // As in `combined_reason`.
     let reason = format!("CASE WHEN type <> '{}' THEN reason END", entry_types::LEGAL_HOLD);
     let reasons = match engine {
@@ -34,7 +35,7 @@ fn select_contradictions(engine: Engine, after: i64) -> Sql {
     };
     // The tables of an adopted database have another collation, which may ignore case and trailing spaces.
     let exact = |text: &str| match engine {
-        Engine::MariaDb => format!("CONVERT({text} USING utf8mb4) COLLATE utf8mb4_nopad_bin"),
+        Engine::MariaDb => format!("CONVERT({text} USING utf8mb4) COLLATE {}", conn.exact_collation()),
         Engine::Sqlite | Engine::Postgres => text.to_owned(),
     };
     let prefix = |text: &str| format!("substr(coalesce({}, ''), 1, {LEGACY_REASON_MAX_CHARS})", exact(text));
@@ -66,7 +67,8 @@ fn select_contradictions(engine: Engine, after: i64) -> Sql {
 ///
 /// These are nodes whose flag, reason or fault does not match their entries.
 pub(crate) async fn next_batch(conn: &mut Conn, after: i64) -> Result<Vec<i64>, DbError> {
-    conn.fetch_ints("nodes", select_contradictions(conn.engine(), after)).await
+    let select = select_contradictions(conn, after);
+    conn.fetch_ints("nodes", select).await
 }
 
 /// Returns the query plan of [`next_batch`].

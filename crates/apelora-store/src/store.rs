@@ -212,7 +212,7 @@ impl Store {
         let StoreInner { pools, counters, flags_raised, version, .. } = &*self.inner;
         let (connections, idle) = pools.usage();
         StoreHealth {
-            engine: format!("{} {version}", pools.engine()),
+            engine: if pools.is_mysql() { format!("MySQL {version}") } else { format!("{} {version}", pools.engine()) },
             connections,
             idle,
             retries: counters.retries(),
@@ -582,7 +582,7 @@ async fn server_version(conn: &mut Conn) -> Result<String, DbError> {
     let sql = match conn.engine() {
         Engine::Sqlite => "SELECT sqlite_version()",
         Engine::Postgres => "SELECT current_setting('server_version')",
-        Engine::MariaDb => "SELECT VERSION()",
+        Engine::MariaDb => "SELECT VERSION() AS served_by",
     };
     Ok(conn.fetch_texts(Sql::plain(sql)).await?.pop().unwrap_or_default())
 }

@@ -3,22 +3,12 @@
 //! An unencoded `/`, `?` or `#` ends the password early. Its pieces are then taken for the host, the database
 //! or a parameter, which the driver and the server repeat in their messages. Such a URL is refused here.
 
+use super::tls_parameters::TlsParameters;
 use crate::Engine;
 
-/// The parameters that the driver reads for both engines.
-const SHARED_PARAMETERS: &[&str] = &[
-    "sslmode",
-    "ssl-mode",
-    "ssl-ca",
-    "sslcert",
-    "ssl-cert",
-    "sslkey",
-    "ssl-key",
-    "statement-cache-capacity",
-];
+/// The parameters that the driver reads, apart from those of TLS.
 const POSTGRES_PARAMETERS: &[&str] = &[
-    "sslrootcert",
-    "ssl-root-cert",
+    "statement-cache-capacity",
     "host",
     "hostaddr",
     "port",
@@ -28,7 +18,18 @@ const POSTGRES_PARAMETERS: &[&str] = &[
     "application_name",
     "options",
 ];
-const MARIADB_PARAMETERS: &[&str] = &["sslca", "charset", "collation", "socket", "timezone", "time-zone"];
+const MARIADB_PARAMETERS: &[&str] = &["statement-cache-capacity", "socket", "timezone", "time-zone"];
+/// Parameters that tune another program's connections. Apelora always speaks UTF-8, and has its own timeouts.
+const OTHER_PROGRAMS_PARAMETERS: &[&str] = &[
+    "charset",
+    "collation",
+    "use_unicode",
+    "binary_prefix",
+    "connect_timeout",
+    "read_timeout",
+    "write_timeout",
+    "plugin",
+];
 
 const UNENCODED: &str = "it has an @ after the host; in a user, password or database name, write / as %2F, \
                          ? as %3F, # as %23 and @ as %40";
@@ -51,16 +52,20 @@ impl ServerUrl {
         let (base, query) = text.split_once('?').unwrap_or((text, ""));
         let (authority, path) = base.split_at(base.find('/').unwrap_or(base.len()));
         let (login, host) = authority.rsplit_once('@').unwrap_or(("", authority));
-        let (mut known, mut ignored) = (Vec::new(), Vec::new());
+        let (mut known, mut ignored, mut tls) = (Vec::new(), Vec::new(), TlsParameters::default());
         for (position, parameter) in (1..).zip(query.split('&').filter(|parameter| !parameter.is_empty())) {
-            if parameter.split_once('=').is_some_and(|(name, _)| is_known(engine, name)) {
-                known.push(parameter);
-            } else if parameter.contains('@') {
-                return Err(UNENCODED);
-            } else {
-                ignored.push(position);
+            match parameter.split_once('=') {
+                Some((name, _)) if is_known(engine, name) => known.push(parameter.to_owned()),
+                Some((name, value)) if tls.take(engine, name, value) => {}
+                Some(("unix_socket", path)) if engine == Engine::MariaDb => known.push(format!("socket={path}")),
+                _ if parameter.contains('@') => return Err(UNENCODED),
+                Some((name, _)) if OTHER_PROGRAMS_PARAMETERS.contains(&name) => {}
+                // OpenStack-Helm writes this without a value, and SQLAlchemy then drops it.
+                None if parameter == "ssl_verify_cert" => {}
+                _ => ignored.push(position),
             }
         }
+        known.extend(tls.for_driver(engine));
         if path.contains('@') || fragment.contains('@') {
             return Err(UNENCODED);
         }
@@ -86,14 +91,23 @@ impl ServerUrl {
     }
 }
 
+/// Percent-encodes the signs that SQLAlchemy allows in a password, which it ends only at the first `@`.
+pub(super) fn encode_password(text: &str) -> String {
+    let parts = text.split_once('@').and_then(|(login, rest)| Some((login.split_once(':')?, rest)));
+    let Some(((user, password), rest)) = parts.filter(|((user, _), _)| !user.contains('/')) else {
+        return text.to_owned();
+    };
+    let password = password.replace('/', "%2F").replace('?', "%3F").replace('#', "%23");
+    format!("{user}:{password}@{rest}")
+}
+
 fn is_known(engine: Engine, name: &str) -> bool {
-    SHARED_PARAMETERS.contains(&name)
-        || if engine == Engine::Postgres {
-            POSTGRES_PARAMETERS.contains(&name)
-                || ["options[", "options%5B", "options%5b"].iter().any(|start| name.starts_with(start))
-        } else {
-            MARIADB_PARAMETERS.contains(&name)
-        }
+    if engine == Engine::Postgres {
+        POSTGRES_PARAMETERS.contains(&name)
+            || ["options[", "options%5B", "options%5b"].iter().any(|start| name.starts_with(start))
+    } else {
+        MARIADB_PARAMETERS.contains(&name)
+    }
 }
 
 #[cfg(test)]
@@ -103,7 +117,7 @@ mod tests {
     #[test]
     fn a_valid_url_reaches_the_driver_unchanged() {
         for (engine, text, redacted) in [
-            (Engine::Postgres, "me:a%2Fb@[::1]:5432/x?sslmode=require&options[a]=b", "me@[::1]:5432/x"),
+            (Engine::Postgres, "me:a%2Fb@[::1]:5432/x?options[a]=b&sslmode=require", "me@[::1]:5432/x"),
             (Engine::Postgres, "db/x?user=me@site&password=a@b/c?d", "db/x"),
             (Engine::Postgres, "/x?host=/run/postgresql", "/x"),
             (Engine::Postgres, "me:a@b:c=d@db:/x", "me@db:/x"),
@@ -122,6 +136,40 @@ mod tests {
             (url.for_driver.as_str(), url.ignored),
             ("me@db/x?password=b&sslmode=require", vec![1, 3])
         );
+    }
+
+    #[test]
+    fn an_authority_is_checked_and_the_name_wherever_ironic_checks_it() {
+        for (query, for_driver) in [
+            // Kolla-Ansible, metal3, OpenStack-Ansible with and without an authority, OpenStack-Helm, Bifrost.
+            ("ssl_ca=/ca", "?sslmode=VERIFY_IDENTITY&ssl-ca=/ca"),
+            ("charset=utf8&ssl=on&ssl_ca=/ca", "?sslmode=VERIFY_IDENTITY&ssl-ca=/ca"),
+            ("charset=utf8&ssl_verify_cert=true&ssl_ca=/ca", "?sslmode=VERIFY_CA&ssl-ca=/ca"),
+            ("charset=utf8&ssl_verify_cert=true", "?sslmode=VERIFY_CA"),
+            (
+                "ssl_ca=/ca&ssl_key=/k&ssl_cert=/c&ssl_verify_cert",
+                "?sslmode=VERIFY_IDENTITY&ssl-ca=/ca&ssl-cert=/c&ssl-key=/k",
+            ),
+            ("charset=utf8", ""),
+            ("ssl_ca=/ca&ssl_check_hostname=False", "?sslmode=VERIFY_CA&ssl-ca=/ca"),
+            ("ssl_verify_cert=1&ssl_verify_identity=true", "?sslmode=VERIFY_IDENTITY"),
+            ("ssl_verify_cert=false&ssl_ca=/ca", "?sslmode=VERIFY_CA&ssl-ca=/ca"),
+            ("ssl_capath=/etc/ssl/certs", "?sslmode=VERIFY_IDENTITY"),
+            ("ssl=on", "?sslmode=REQUIRED"),
+            ("ssl_disabled=true", "?sslmode=DISABLED"),
+            ("unix_socket=/s&plugin=dbcounter", "?socket=/s"),
+            ("ssl-ca=/ca", "?sslmode=VERIFY_CA&ssl-ca=/ca"),
+            ("ssl-mode=required&ssl-ca=/ca", "?sslmode=VERIFY_CA&ssl-ca=/ca"),
+            ("ssl-mode=VERIFY_IDENTITY&ssl-ca=/ca", "?sslmode=VERIFY_IDENTITY&ssl-ca=/ca"),
+            ("ssl-mode=DISABLED&ssl-ca=/ca", "?sslmode=DISABLED&ssl-ca=/ca"),
+            // The driver refuses it.
+            ("ssl-mode=VERIFY&ssl-ca=/ca", "?sslmode=VERIFY&ssl-ca=/ca"),
+        ] {
+            let url = ServerUrl::parse(Engine::MariaDb, &format!("db/x?{query}")).unwrap();
+            assert_eq!((url.for_driver, url.ignored), (format!("db/x{for_driver}"), vec![]), "{query}");
+        }
+        let url = ServerUrl::parse(Engine::Postgres, "db/x?sslmode=require&sslrootcert=/ca").unwrap();
+        assert_eq!(url.for_driver, "db/x?sslmode=verify-ca&ssl-ca=/ca");
     }
 
     #[test]

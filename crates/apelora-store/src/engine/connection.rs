@@ -7,8 +7,9 @@ use futures_util::future::BoxFuture;
 use sqlx::pool::PoolConnection;
 use sqlx::{AssertSqlSafe, Connection, Executor, MySql, Postgres};
 
+use super::session::IDLE_IN_TRANSACTION_SECS;
 use super::sqlite::SqliteConn;
-use super::{DbError, ErrorClass, IntoSql, Sql, WriteWatch, values};
+use super::{DbError, ErrorClass, IntoSql, MARIADB_EXACT, MYSQL_EXACT, Sql, WriteWatch, values};
 use crate::optional_columns::ColumnCache;
 use crate::{Cell, CellKind, Engine, deadline};
 
@@ -57,6 +58,7 @@ impl Control {
 /// example after a cancellation or timeout, it is closed and the database rolls the transaction back.
 pub(crate) struct Conn {
     driver_conn: DriverConn,
+    is_mysql: bool,
     /// Timeout of one statement; `None` for schema changes.
     timeout: Option<Duration>,
     is_idle: bool,
@@ -89,12 +91,14 @@ macro_rules! with_driver {
 impl Conn {
     pub(super) fn new(
         driver_conn: DriverConn,
+        is_mysql: bool,
         timeout: Option<Duration>,
         columns: Arc<ColumnCache>,
         watch: Arc<WriteWatch>,
     ) -> Self {
         Self {
             driver_conn,
+            is_mysql,
             timeout,
             is_idle: true,
             has_savepoint: false,
@@ -115,6 +119,16 @@ impl Conn {
             DriverConn::Postgres(_) => Engine::Postgres,
             DriverConn::MariaDb(_) => Engine::MariaDb,
         }
+    }
+
+    /// Whether the server is MySQL. Its engine is [`Engine::MariaDb`], whose statements it mostly shares.
+    pub(crate) const fn is_mysql(&self) -> bool {
+        self.is_mysql
+    }
+
+    /// Returns the collation of Apelora's tables on MariaDB or MySQL.
+    pub(crate) const fn exact_collation(&self) -> &'static str {
+        if self.is_mysql { MYSQL_EXACT } else { MARIADB_EXACT }
     }
 
     /// Checks that the server answers on this connection.
@@ -212,7 +226,8 @@ impl Conn {
             Engine::MariaDb => {
                 // A connection that fails halfway must not return to the pool.
                 (self.is_idle, self.has_savepoint) = (false, true);
-                self.run("SET autocommit = 0; START TRANSACTION; SAVEPOINT whole").await?;
+                let limit = self.idle_limit();
+                self.run(format!("{limit}SET autocommit = 0; START TRANSACTION; SAVEPOINT whole")).await?;
             }
         }
         self.is_idle = false;
@@ -226,12 +241,23 @@ impl Conn {
             Engine::Sqlite => self.control(Control::BeginRead).await?,
             Engine::Postgres => self.run("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY").await?,
             Engine::MariaDb => {
-                self.run("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ").await?;
+                // As in `begin`.
+                self.is_idle = false;
+                let limit = self.idle_limit();
+                self.run(format!("{limit}SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")).await?;
                 self.run("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY").await?;
             }
         }
         self.is_idle = false;
         Ok(())
+    }
+
+    /// Returns the statement that keeps a frozen process from holding MySQL's locks; nothing for MariaDB.
+    ///
+    /// MySQL has no timeout for idle transactions. So its timeout for idle connections is short until
+    /// [`Self::make_idle`].
+    fn idle_limit(&self) -> String {
+        if self.is_mysql { format!("SET wait_timeout = {IDLE_IN_TRANSACTION_SECS}; ") } else { String::new() }
     }
 
     /// Commits. After an error, the connection is closed.
@@ -275,7 +301,11 @@ impl Conn {
 
     /// Lets the connection return to its pool after a transaction. If that fails, it is closed instead.
     async fn make_idle(mut self) {
-        self.is_idle = !self.has_savepoint || self.run("SET autocommit = 1").await.is_ok();
+        self.is_idle = if self.is_mysql {
+            self.run("SET autocommit = 1, wait_timeout = DEFAULT").await.is_ok()
+        } else {
+            !self.has_savepoint || self.run("SET autocommit = 1").await.is_ok()
+        };
     }
 
     /// Rolls back after `error`. A broken or refusing connection is closed without sending a rollback.

@@ -73,6 +73,12 @@ impl DbError {
         DatabaseMessage::new(self.error).with_outage(self.outage)
     }
 
+    /// Whether MySQL refused a schema change because the column or index is there already, or is gone already.
+    pub(crate) fn is_change_made(&self) -> bool {
+        let Some(sqlx::Error::Database(error)) = self.error.downcast_ref() else { return false };
+        error.try_downcast_ref::<MySqlDatabaseError>().is_some_and(|it| matches!(it.number(), 1060 | 1061 | 1091))
+    }
+
     /// Whether the same transaction may succeed if it runs again.
     pub(crate) fn is_transient(&self) -> bool {
         self.is_conflict() || self.class == ErrorClass::Timeout || self.ends_connection()
@@ -204,20 +210,22 @@ fn sqlite_outage(code: i32) -> Option<Outage> {
     }
 }
 
-/// Classifies a MariaDB error code. Galera reports conflicts between its nodes as 1213, also on COMMIT.
+/// Classifies an error code of MariaDB, MySQL or ProxySQL. Galera reports conflicts between its nodes as 1213, also on COMMIT.
 fn classify_mariadb(number: u16, message: &str) -> ErrorClass {
     match number {
         // 1305 is a missing savepoint: the transaction was rolled back without an error.
         1213 | 1305 => ErrorClass::Deadlock,
         1020 => ErrorClass::Serialization,
         1205 => ErrorClass::LockWait,
-        1969 => ErrorClass::Timeout,
+        1969 | 3024 => ErrorClass::Timeout,
         1062 => ErrorClass::Unique(mariadb_key(message).to_owned()),
-        1366 => ErrorClass::Charset,
+        1366 | 3988 => ErrorClass::Charset,
         // Missing privilege on a database, table or column, or for creating a trigger with binary logging.
         1044 | 1142 | 1143 | 1227 | 1419 => ErrorClass::Forbidden,
         // Shutting down, killed, idle for too long in a transaction, aborted.
         1053 | 1077 | 1152 | 1184 | 1317 | 1927 | 4031 => ErrorClass::Connection,
+        // ProxySQL has lost the server, or finds none. It would go on with a session that lacks Apelora's settings.
+        2006 | 2013 | 9001 | 9002 | 9004 => ErrorClass::Connection,
         // Galera node not ready; read-only table, server or storage engine.
         1047 | 1036 | 1290 | 1836 => ErrorClass::Refusing,
         // Too many connections, table full.
@@ -285,6 +293,9 @@ mod tests {
         assert_eq!(classify_postgres("40001", None), ErrorClass::Serialization);
         for busy in [5, 6, 261, 517, 773] {
             assert_eq!(classify_sqlite(busy, ""), ErrorClass::LockWait, "{busy}");
+        }
+        for lost_by_proxysql in [2013, 9001, 9002, 9004] {
+            assert_eq!(classify_mariadb(lost_by_proxysql, ""), ErrorClass::Connection);
         }
         assert_eq!(classify_postgres("42601", None), ErrorClass::Other);
         assert_eq!(classify_postgres("57P01", None), ErrorClass::Connection);

@@ -9,6 +9,11 @@ use crate::{Direction, Engine};
 /// treat one.
 const ESCAPE: char = '!';
 
+/// MariaDB's collation that compares exactly: case, accents and trailing spaces count.
+pub(crate) const MARIADB_EXACT: &str = "utf8mb4_nopad_bin";
+/// The same in MySQL.
+pub(crate) const MYSQL_EXACT: &str = "utf8mb4_0900_bin";
+
 impl Engine {
     /// Returns the mark that stands before and after the name of a table or column.
     pub(crate) const fn quote(self) -> &'static str {

@@ -13,17 +13,12 @@ use sqlx::{
 };
 
 use super::connection::DriverConn;
+use super::session::{MySqlServer, SessionSettings};
 use super::sqlite::SqliteDatabase;
 use super::{Commit, Conn, DbError, ErrorClass, WriteWatch};
 use crate::optional_columns::ColumnCache;
 use crate::{ConnectError, Engine, StoreConfig, deadline};
 
-/// How long the database waits for a lock, in seconds.
-///
-/// It is shorter than Apelora's own timeout, so that Apelora receives the database's error.
-pub(super) const LOCK_WAIT_SECS: u64 = 5;
-/// Seconds after which the database server ends an idle transaction and frees its locks.
-const IDLE_IN_TRANSACTION_SECS: u64 = 10;
 /// How many connections may fail their ping before the request for one fails.
 const MAX_TESTS: u32 = 3;
 /// Maximum number of connections for stale reads from a Galera node that has lost quorum.
@@ -33,6 +28,7 @@ const LAST_KNOWN_CONNECTIONS: u32 = 2;
 #[derive(Debug, Clone)]
 pub(crate) struct Pools {
     drivers: Drivers,
+    server: MySqlServer,
     columns: Arc<ColumnCache>,
     watch: Arc<WriteWatch>,
     /// The time limit for finding a connection that passes a test. `None` if connections are not tested here.
@@ -51,6 +47,7 @@ impl Pools {
     fn with_drivers(&self, drivers: Drivers) -> Self {
         Self {
             drivers,
+            server: self.server,
             columns: Arc::clone(&self.columns),
             watch: Arc::clone(&self.watch),
             test_within: None,
@@ -58,11 +55,16 @@ impl Pools {
     }
 
     fn conn(&self, driver_conn: DriverConn, timeout: Option<Duration>) -> Conn {
-        Conn::new(driver_conn, timeout, Arc::clone(&self.columns), Arc::clone(&self.watch))
+        Conn::new(driver_conn, self.server.is_mysql, timeout, Arc::clone(&self.columns), Arc::clone(&self.watch))
     }
 
     pub(crate) fn watch(&self) -> &WriteWatch {
         &self.watch
+    }
+
+    /// Whether the server behind a `mysql://` URL is MySQL.
+    pub(crate) const fn is_mysql(&self) -> bool {
+        self.server.is_mysql
     }
 
     pub(crate) fn engine(&self) -> Engine {
@@ -169,7 +171,7 @@ impl Pools {
                 ))
             }
             Drivers::MariaDb(pool) => {
-                let options = with_session::<sqlx::MySql>(persistent_pool(1, timeout), session.mariadb());
+                let options = with_session::<sqlx::MySql>(persistent_pool(1, timeout), session.mariadb(self.server));
                 self.with_drivers(Drivers::MariaDb(
                     options.connect_lazy_with((*pool.connect_options()).clone()),
                 ))
@@ -177,17 +179,20 @@ impl Pools {
         }
     }
 
-    /// Creates a pool for stale reads from a Galera node that has lost quorum. `None` unless the engine is
-    /// MariaDB.
+    /// Creates a pool for stale reads from a Galera node that has lost quorum. `None` unless the server can
+    /// be such a node.
     ///
     /// `statement` is the timeout of a statement.
     pub(crate) fn last_known(&self, statement: Duration) -> Option<Self> {
         let Drivers::MariaDb(pool) = &self.drivers else { return None };
+        if !self.server.has_galera {
+            return None;
+        }
         let session = SessionSettings { last_known: true, ..SessionSettings::new(statement) };
         let options = PoolOptions::<sqlx::MySql>::new()
             .max_connections(LAST_KNOWN_CONNECTIONS)
             .acquire_timeout(pool.options().get_acquire_timeout());
-        let options = with_session(options, session.mariadb());
+        let options = with_session(options, session.mariadb(self.server));
         Some(
             self.with_drivers(Drivers::MariaDb(options.connect_lazy_with((*pool.connect_options()).clone()))),
         )
@@ -246,6 +251,7 @@ pub(crate) async fn open_for_upgrade(config: &StoreConfig) -> Result<Pools, Conn
 async fn open_pools(config: &StoreConfig, statement: Duration) -> Result<Pools, ConnectError> {
     let url = config.url.expose();
     config.url.warn_of_ignored_parameters();
+    let mut server = MySqlServer::default();
     let drivers = match config.url.engine() {
         Engine::Sqlite => Drivers::Sqlite(SqliteDatabase::open(config).await?),
         Engine::Postgres => {
@@ -269,40 +275,38 @@ async fn open_pools(config: &StoreConfig, statement: Duration) -> Result<Pools, 
             let options = MySqlConnectOptions::from_str(url)
                 .map_err(|_| ConnectError::Url("it is not a valid mysql:// URL".to_owned()))?
                 .disable_statement_logging();
-            let session = SessionSettings::new(statement).mariadb();
-            if let Some(finding) = try_server(config, detect_mysql(&options, session.clone())).await? {
-                return Err(ConnectError::Schema(format!(
-                    "the database {} {finding}. MySQL is not supported: use MariaDB, PostgreSQL or SQLite",
-                    config.url
-                )));
-            }
+            let session = SessionSettings::new(statement);
+            server = try_server(config, try_session(&options, session)).await?.map_err(|version| {
+                ConnectError::Schema(format!(
+                    "the database {} is served by MySQL {}. Apelora needs MySQL 8.0.17 or newer, or MariaDB",
+                    config.url,
+                    version.escape_debug()
+                ))
+            })?;
+            let session = session.mariadb(server);
             Drivers::MariaDb(with_session(server_pool(config), session).connect_lazy_with(options))
         }
     };
     let test_within = (config.url.engine() != Engine::Sqlite).then_some(config.acquire_timeout);
-    Ok(Pools { drivers, columns: Arc::default(), watch: Arc::default(), test_within })
+    Ok(Pools { drivers, server, columns: Arc::default(), watch: Arc::default(), test_within })
 }
 
-/// Says what shows that the server is no MariaDB. If nothing does, tries `session`, which MySQL cannot run.
-async fn detect_mysql(options: &MySqlConnectOptions, session: String) -> sqlx::Result<Option<String>> {
-    let mut conn: MySqlConnection = match options.connect().await {
-        // MySQL's default login needs RSA on a connection without TLS. The driver has no code for this error.
-        Err(sqlx::Error::Configuration(cause)) if cause.to_string().contains("RSA") => {
-            return Ok(Some(
-                "asks for a login with RSA, as MySQL does (on MariaDB, give the account mysql_native_password)"
-                    .to_owned(),
-            ));
-        }
-        result => result?,
-    };
-    let row = conn.fetch_one(sqlx::raw_sql("SELECT @@version")).await?;
+/// Finds out which server answers, and tries its session's settings. The inner error is a version that is too old.
+async fn try_session(
+    options: &MySqlConnectOptions,
+    session: SessionSettings,
+) -> sqlx::Result<Result<MySqlServer, String>> {
+    let mut conn: MySqlConnection = options.connect().await?;
+    // ProxySQL 3.0.4 answers this itself unless the column has a name.
+    let row = conn.fetch_one(sqlx::raw_sql("SELECT @@version AS served_by")).await?;
     let version: String = sqlx::Row::try_get_unchecked(&row, 0)?;
-    let is_mariadb = version.contains("MariaDB");
-    if is_mariadb {
-        conn.execute(sqlx::raw_sql(AssertSqlSafe(session))).await?;
+    let galera = conn.fetch_all(sqlx::raw_sql("SHOW VARIABLES LIKE 'wsrep_sync_wait'")).await?;
+    let server = MySqlServer::new(&version, !galera.is_empty());
+    if let Some(server) = server {
+        conn.execute(sqlx::raw_sql(AssertSqlSafe(session.mariadb(server)))).await?;
     }
     hang_up(conn).await;
-    Ok((!is_mariadb).then(|| format!("is served by MySQL {}", version.escape_debug())))
+    Ok(server.ok_or(version))
 }
 
 /// Closes a connection to a server that has answered.
@@ -311,52 +315,6 @@ async fn detect_mysql(options: &MySqlConnectOptions, session: String) -> sqlx::R
 /// later offer TLS, that gives a broken pipe, which says nothing about the server.
 async fn hang_up(conn: impl Connection) {
     let _ = conn.close().await;
-}
-
-/// Settings that are sent to the database server for each new connection.
-#[derive(Debug, Clone, Copy)]
-struct SessionSettings {
-    /// Statement timeout; zero for none.
-    statement: Duration,
-    /// How long a statement may wait for a database lock.
-    lock: Duration,
-    /// Whether to allow stale reads from a Galera node that has lost quorum.
-    last_known: bool,
-}
-
-impl SessionSettings {
-    const fn new(statement: Duration) -> Self {
-        Self { statement, lock: Duration::from_secs(LOCK_WAIT_SECS), last_known: false }
-    }
-
-    fn postgres(self) -> String {
-        format!(
-            "SET lock_timeout = {}; SET statement_timeout = {}; \
-             SET idle_in_transaction_session_timeout = '{IDLE_IN_TRANSACTION_SECS}s'; SET timezone = 'UTC'",
-            self.lock.as_millis(),
-            self.statement.as_millis(),
-        )
-    }
-
-    /// Settings of a MariaDB session.
-    ///
-    /// * READ COMMITTED: at MariaDB's default level, a read after a lock wait could return stale data.
-    /// * Strict mode: a value that does not fit causes an error instead of being truncated.
-    /// * UTC: the function for the current time uses the session's time zone.
-    fn mariadb(self) -> String {
-        let last_known =
-            if self.last_known { "; SET SESSION wsrep_sync_wait = 0, wsrep_dirty_reads = ON" } else { "" };
-        format!(
-            "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; \
-             SET SESSION sql_mode = 'STRICT_TRANS_TABLES,NO_ENGINE_SUBSTITUTION', time_zone = '+00:00', \
-             innodb_lock_wait_timeout = {}, idle_transaction_timeout = {IDLE_IN_TRANSACTION_SECS}, \
-             max_statement_time = {}, lock_wait_timeout = {}, group_concat_max_len = 1048576{last_known}",
-            self.lock.as_secs().max(1),
-            self.statement.as_secs_f64(),
-            // Timeout for table locks. A waiting statement also blocks all those queued behind it.
-            self.lock.as_secs().max(1),
-        )
-    }
 }
 
 fn with_session<DB>(options: PoolOptions<DB>, session: String) -> PoolOptions<DB>
@@ -396,15 +354,34 @@ async fn try_server<T>(
     attempt: impl Future<Output = sqlx::Result<T>>,
 ) -> Result<T, ConnectError> {
     let hint = || {
-        format!(
-            "check that {} is running there and that user, password and database are right",
-            config.url.engine()
-        )
+        let server = match config.url.engine() {
+            Engine::MariaDb => "MariaDB or MySQL".to_owned(),
+            engine => engine.to_string(),
+        };
+        format!("check that {server} is running there and that user, password and database are right")
     };
     tokio::time::timeout(config.acquire_timeout, attempt)
         .await
         .map_err(|_| config.unreachable(hint(), format!("no answer within {:?}", config.acquire_timeout)))?
-        .map_err(|error| config.unreachable(hint(), error))
+        .map_err(|error| config.unreachable(tls_hint(config, &error).unwrap_or_else(hint), error))
+}
+
+/// Says what to check if the server's certificate was refused, or a file that the URL names cannot be read.
+fn tls_hint(config: &StoreConfig, error: &sqlx::Error) -> Option<String> {
+    use std::io::ErrorKind::{InvalidData, NotFound, PermissionDenied};
+    let names_file = ["ssl-ca=", "ssl-cert="].iter().any(|name| config.url.expose().contains(name));
+    let hint = match error {
+        sqlx::Error::Io(cause) if names_file && matches!(cause.kind(), NotFound | PermissionDenied) => {
+            "check that this user can read the certificate files that the URL names, on this host or in this container"
+        }
+        sqlx::Error::Io(cause) if cause.kind() != InvalidData => return None,
+        sqlx::Error::Io(_) | sqlx::Error::Tls(_) => {
+            "the URL demands TLS, and an authority that it names is checked. Name the authority that signed the server's \
+             certificate, and a host that the certificate is valid for"
+        }
+        _ => return None,
+    };
+    Some(hint.to_owned())
 }
 
 #[cfg(test)]

@@ -44,10 +44,9 @@ impl Store {
                 }
                 Engine::MariaDb => {
                     let host = conn.fetch_texts(Sql::plain("SELECT @@hostname")).await?.pop();
-                    let sql = "SELECT variable_value FROM information_schema.global_status \
-                               WHERE variable_name = 'WSREP_CLUSTER_SIZE'";
-                    let size =
-                        conn.fetch_texts(Sql::plain(sql)).await?.pop().and_then(|size| size.parse().ok());
+                    let sql = Sql::plain("SHOW GLOBAL STATUS LIKE 'wsrep_cluster_size'");
+                    let mut row = conn.fetch(sql, &[CellKind::Text, CellKind::Text]).await?.concat();
+                    let size = row.pop().and_then(|size| size.into_text()?.parse().ok());
                     DatabaseSite { host, copies: size.filter(|size| *size > 0).unwrap_or(1) }
                 }
             })

@@ -143,8 +143,11 @@ pub(crate) async fn has_ironics_entry_table(conn: &mut Conn) -> Result<bool, DbE
     }
     let is_early_form = if conn.engine() == Engine::MariaDb {
         // Ironic gives no table this collation.
-        let query = "SELECT table_name FROM information_schema.tables WHERE table_schema = database() \
-                     AND table_name = 'node_maintenance' AND table_collation = 'utf8mb4_nopad_bin'";
+        let query = format!(
+            "SELECT table_name FROM information_schema.tables WHERE table_schema = database() \
+             AND table_name = 'node_maintenance' AND table_collation = '{}'",
+            conn.exact_collation()
+        );
         !conn.fetch_texts(Sql::plain(query)).await?.is_empty()
     } else {
         let versions = migrations::ENTRIES_SINCE..migrations::REPAIRS_SINCE;

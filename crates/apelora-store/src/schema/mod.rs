@@ -9,6 +9,7 @@ mod hold_tables;
 mod ironic_database;
 mod message_tables;
 mod migrations;
+mod mysql;
 mod sharing_tables;
 mod table_sql;
 mod upgrade;
@@ -18,6 +19,7 @@ pub(crate) use core_tables::MAINTENANCE_INDEX;
 pub(crate) use emptied_file::warn_if_emptied;
 pub(crate) use fencing_tables::LEASE_NAME;
 pub(crate) use migrations::REPAIRS_SINCE;
+pub(crate) use mysql::run_change;
 pub(crate) use upgrade::{check_server, own_tables, seeded_tables, upgrade};
 
 pub(crate) use ironic_database::{

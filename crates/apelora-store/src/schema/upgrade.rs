@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::migrations::{self, MIGRATIONS, Migration};
 use super::table_sql::{create_tables, created_table};
-use super::{compatibility, core_tables, ironic_database};
+use super::{compatibility, core_tables, ironic_database, run_change};
 use crate::engine::{Conn, DbError, ErrorClass, Pools, Sql};
 use crate::{ConnectError, Engine, random};
 
@@ -98,7 +98,7 @@ async fn upgrade_server(pools: &Pools, lock: &mut Conn, holder: &str, up_to: u32
                     if conn.execute(renew_lock(engine, holder)).await? == 0 {
                         return Ok(false);
                     }
-                    conn.run(statement).await?;
+                    run_change(&mut conn, statement).await?;
                 }
                 record(&mut conn, migration).await?;
             }
@@ -181,7 +181,7 @@ async fn create_migration_tables(conn: &mut Conn) -> Result<(), DbError> {
     ));
     for statement in statements {
         let mut attempts = 0;
-        while let Err(error) = conn.run(statement.clone()).await {
+        while let Err(error) = run_change(conn, statement.clone()).await {
             attempts += 1;
             if attempts == 5 || error.class == ErrorClass::Connection {
                 return Err(error);
