@@ -183,7 +183,7 @@ groups:
           description: "`apelora settings show` and the worker's log name the entry; `apelora bmc check` shows it too."
 
       - alert: ApeloraNoLeader
-        expr: max(apelora_supervisor_leader) < 1 or absent(apelora_supervisor_leader)
+        expr: (max(apelora_supervisor_leader) < 1 or absent(apelora_supervisor_leader)) unless max(apelora_cluster_exists) == 0
         for: 1m
         labels:
           severity: critical

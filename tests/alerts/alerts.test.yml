@@ -338,6 +338,20 @@ tests:
               summary: "No worker leads: no failed server is noticed"
               description: "Start `apelora worker`, or look at its log: the database, or the renewal of its lease."
 
+  - name: a site without a cluster has no worker to miss
+    interval: 1m
+    input_series:
+      - {series: 'apelora_cluster_exists{job="server", instance="c1"}', values: '0x9 1x9'}
+    alert_rule_test:
+      - {alertname: ApeloraNoLeader, eval_time: 9m, exp_alerts: []}
+      - alertname: ApeloraNoLeader
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "No worker leads: no failed server is noticed"
+              description: "Start `apelora worker`, or look at its log: the database, or the renewal of its lease."
+
   - name: nobody repairs the nodes whose flags another service cleared
     interval: 30s
     input_series:

@@ -172,6 +172,11 @@ def legal_hold(door: Door) -> None:
     for api in (door.ben, door.counsel):
         refused(api, "PUT", f"{node}/states/provision", {"target": "deleted"}, entry)
         refused(api, "DELETE", node, None, entry)
+    refusals = [(user, json.loads(evidence)) for _, user, evidence in audit(door.show(node)["uuid"])[-4:]]
+    wanted = [
+        (user, *what) for user in ("ben", "counsel") for what in (("provision", "deleted"), ("delete_node", None))
+    ]
+    equal([(user, evidence["request"], evidence["target"]) for user, evidence in refusals], wanted)
     door.switch(door.ben, node, OFF)
     shown = door.show(node)
     equal((shown["provision_state"], "disks" in shown["maintenance_reason"]), ("active", False))
@@ -228,6 +233,46 @@ def deletion(door: Door) -> None:
     requested, deleted = audit(uuid)[-2:]
     equal((requested[:2], deleted[:2]), (("node.deletion_requested", "ben"), ("node.deleted", "ben")))
     equal(sorted(entry["reason"] for entry in json.loads(deleted[2])["entries"]), ["RMA-77", "scrap"])
+
+
+def no_permission(door: Door) -> None:
+    """Ironic refuses each change in service, Apelora refuses it under a hold, and `maintenance set` permits it."""
+    node, other = door.node("allocated", resource_class=door.name), door.node("spare")
+    uuid, spare = door.show(node)["uuid"], door.show(other)["uuid"]
+    mac = f"52:54:00:00:{len(door.name):02}"
+    port = door.anna.must(201, "POST", "/v1/ports", {"node_uuid": uuid, "address": f"{mac}:01"}).json["uuid"]
+    group = door.anna.must(201, "POST", "/v1/portgroups", {"node_uuid": spare}).json["uuid"]
+    deploy(node, INSTANCE.replace("1b", f"{len(door.name):02}"))
+    allocation = door.anna.must(201, "POST", "/v1/allocations", {"node": uuid}).json["uuid"]
+    LAB.database.write(f"""UPDATE ports SET internal_info = '{{"tenant_vif_port_id": "v"}}' WHERE uuid = '{port}'""")
+
+    def replace(field: str, value: object) -> list[dict[str, Any]]:
+        return [{"op": "replace", "path": f"/{field}", "value": value}]
+
+    changes = [
+        ("PATCH", f"/v1/ports/{port}", replace("address", f"{mac}:02"), 200),
+        ("PATCH", f"/v1/ports/{port}", replace("pxe_enabled", False), 200),
+        ("PATCH", f"/v1/portgroups/{group}", replace("node_uuid", uuid), 200),
+        ("PATCH", node, replace("storage_interface", "noop"), 200),
+        ("DELETE", f"/v1/allocations/{allocation}", None, 204),
+        ("DELETE", f"{node}/allocation", None, None),
+        ("PATCH", node, [{"op": "remove", "path": "/instance_uuid"}], None),
+    ]
+    # The newer Ironic ignores a VIF with the network interface of this lab.
+    if not LAB.release.has_plugin:
+        changes.append(("DELETE", f"/v1/ports/{port}", None, 204))
+    for method, path, body, _ in changes:
+        equal("hold" in door.ben.must(409, method, path, body).fault, False, "Ironic's own refusal")
+    hold(door.anna, node, "operator_hold", reference="CHG-9")
+    for method, path, body, _ in changes:
+        equal("a hold does not give" in door.ben.must(409, method, path, body).fault, True, f"{method} {path}")
+    door.ben.must(200, "PATCH", f"/v1/ports/{port}", [{"op": "add", "path": "/extra/rack", "value": "12"}])
+    action, user, evidence = next(row for row in audit(uuid) if "delete_allocation" in row[2])
+    equal((action, user, json.loads(evidence)["entries"][0]["reference"]), ("node.request_refused", "ben", "CHG-9"))
+    door.ben.must(202, "PUT", f"{node}/maintenance", {"reason": "rewiring"})
+    for method, path, body, status in changes:
+        if status:
+            door.ben.must(status, method, path, body)
 
 
 def unreported_deletion() -> None:
@@ -290,6 +335,7 @@ CASES = [
     ("two teams release in either order, and unset ends neither hold", two_teams),
     ("a window on three nodes starts and ends by itself", window),
     ("a hold makes no running node deletable, and a deletion is audited", deletion),
+    ("a hold permits nothing that Ironic refuses without it", no_permission),
     ("nodes in service do not need Apelora", without_apelora),
 ]
 

@@ -45,7 +45,7 @@ class Apelora:
                 apelora.asked.append(["apelora", self.command, path, *([json.loads(body)] if body else [])])
                 apelora.headers.append({name.lower(): value for name, value in self.headers.items()})
                 apelora.connections.add(self.client_address)
-                is_gate = any(word in path for word in ("/gate-check", "/deletion-"))
+                is_gate = any(word in path for word in ("/gate-check", "/deletion-", "/change-checks/"))
                 status = STATUSES[apelora.mood]
                 if is_gate and apelora.mood.startswith("old"):
                     status = 404
@@ -102,6 +102,8 @@ class Ironic:
     def document(self, came: webob.Request) -> dict:
         node = {"uuid": UUID, "maintenance": self.flag, "parent_node": None if self.parent is None else "p1"}
         children = {"p1": [node], UUID: [] if self.child is None else [{"uuid": "c1", "maintenance": self.child}]}
+        if came.path.startswith(("/v1/port", "/v1/allocations")):
+            return {"node_uuid": UUID}
         if "parent_node" in came.GET:
             return {"nodes": children.get(came.GET["parent_node"], [])}
         return {"uuid": "p1", "maintenance": self.parent} if came.path.endswith("/p1") else node

@@ -34,6 +34,9 @@ pub struct AuditRow {
     pub at: String,
     /// The user who acted. For automatic actions, this is Apelora itself.
     pub user: String,
+    /// That user's name, if `user` is an id. Absent if it is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user_name: Option<String>,
     /// The user's project. Empty if there is none.
     pub project: String,
     /// The user's authority for this action: `system`, `owner` or `lessee`. Empty if the user had none.
@@ -64,7 +67,12 @@ pub struct AuditRow {
 }
 
 impl AuditRow {
-    /// Returns the maintenance entries that the row is about: one, or all that ended with a node.
+    /// The name of the user who acted, or else the id.
+    pub fn actor(&self) -> &str {
+        self.user_name.as_deref().unwrap_or(&self.user)
+    }
+
+    /// Returns the maintenance entries that the row is about: one, or all that ended with a node or refused a request.
     pub fn entries(&self) -> impl Iterator<Item = &Value> {
         let field = |name: &str| self.evidence.as_ref()?.get(name);
         let several = field("entries").and_then(Value::as_array);

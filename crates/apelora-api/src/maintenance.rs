@@ -49,9 +49,17 @@ pub struct MaintenanceEntry {
     /// Whether the caller is the entry's author. Since typed API 1.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub own: Option<bool>,
+    /// The author's name, if `asserted_by` is an id. Absent if it is unknown, or the id is hidden. Since typed API 1.1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub asserted_by_name: Option<String>,
 }
 
 impl MaintenanceEntry {
+    /// The author's name, or else the id. `None` if the caller may not know.
+    pub fn author(&self) -> Option<&str> {
+        self.asserted_by_name.as_deref().or(self.asserted_by.as_deref())
+    }
+
     /// The entry's reference, if it has one.
     pub fn reference(&self) -> Option<&str> {
         self.reference.as_deref().filter(|reference| !reference.is_empty())
@@ -91,7 +99,7 @@ pub struct EntryFilter {
     pub entry_type: Option<String>,
     /// Only entries with exactly this reference.
     pub reference: Option<String>,
-    /// Only entries of exactly this user.
+    /// Only entries whose author has exactly this id or name.
     pub author: Option<String>,
     /// Only entries whose reason, reference or node name contains this text, in any letter case.
     pub text: Option<String>,
@@ -204,4 +212,8 @@ pub struct NewMaintenanceEntry {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(format = "date-time")]
     pub until: Option<String>,
+    /// The UUID of the caller's window that gets these times. With only `from`, it keeps its length. Since typed API 1.1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(format = "uuid")]
+    pub moves: Option<String>,
 }

@@ -238,6 +238,9 @@ pub struct PowerLock {
     pub reason: Option<String>,
     /// The user who created the entry.
     pub asserted_by: String,
+    /// That user's name, if `asserted_by` is an id. Absent if it is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub asserted_by_name: Option<String>,
     /// When the entry was created, in UTC.
     #[schema(format = "date-time")]
     pub asserted_at: String,
@@ -251,6 +254,13 @@ pub struct PowerLock {
     /// True for the lock that the member took as it shut down, which ends by itself. Absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shutdown: bool,
+}
+
+impl PowerLock {
+    /// The author's name, or else the id.
+    pub fn author(&self) -> &str {
+        self.asserted_by_name.as_deref().unwrap_or(&self.asserted_by)
+    }
 }
 
 /// Whether a worker holds the leader lease.

@@ -1,5 +1,7 @@
 //! The verdict on the cluster: `GET /apelora/v1/status`, and its instances: `GET /apelora/v1/instances`.
 
+use std::collections::BTreeMap;
+
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::proof_kind::ProofKind;
 pub use apelora_fencing::status::Activity;
@@ -73,9 +75,30 @@ pub struct Status {
     pub instances: usize,
     /// The instances that should run and do not. Outside the project `default`, a name is `project/name`.
     pub down: Vec<String>,
+    /// Present if the installation has never had a worker or a cluster. The verdict is then about its holds alone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub holds: Option<HoldSummary>,
+}
+
+/// The holds of a site without a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct HoldSummary {
+    /// How many nodes are out of service.
+    pub nodes: u64,
+    /// How many active entries each type has. Types without any are absent.
+    pub entries: BTreeMap<String, u64>,
+    /// How many of them are past their planned end.
+    pub overdue: BTreeMap<String, u64>,
+    /// How many windows have not started, counting each node.
+    pub planned: u64,
 }
 
 impl Status {
+    /// Whether the installation has, or has ever had, a worker or a cluster.
+    pub const fn has_cluster(&self) -> bool {
+        self.holds.is_none()
+    }
+
     /// The level. One from a newer version counts as [`Level::Unknown`].
     pub fn level(&self) -> Level {
         self.level.known().unwrap_or(Level::Unknown)

@@ -73,6 +73,15 @@ pub enum LoginCredentials {
         /// The credential's secret.
         secret: SecretString,
     },
+    /// An application credential, by the name that its user gave it.
+    NamedApplicationCredential {
+        /// The user.
+        user: IdOrName,
+        /// The credential's name.
+        name: String,
+        /// The credential's secret.
+        secret: SecretString,
+    },
 }
 
 /// A user or project, identified by its id, or by its name and domain.

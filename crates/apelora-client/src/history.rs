@@ -24,8 +24,18 @@ pub struct HistoryRecord {
     pub conductor: Option<String>,
     /// The user who caused the event.
     pub user: Option<String>,
+    /// That user's name, if `user` is an id. Only Apelora sends it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user_name: Option<String>,
     /// The user's project.
     pub project: Option<String>,
+}
+
+impl HistoryRecord {
+    /// The name of the user who caused the event, or else the id.
+    pub fn actor(&self) -> Option<&str> {
+        self.user_name.as_deref().or(self.user.as_deref())
+    }
 }
 
 #[derive(Deserialize)]
@@ -36,6 +46,9 @@ struct HistoryAnswer {
 
 impl Page for HistoryAnswer {
     type Item = HistoryRecord;
+
+    // The names of users come with the typed API.
+    const HAS_ENTRIES: bool = true;
 
     fn into_parts(self) -> (Vec<HistoryRecord>, bool) {
         (self.history, self.next.is_some())

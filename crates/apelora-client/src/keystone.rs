@@ -41,7 +41,8 @@ pub(crate) fn login_request(address: &BaseUrl, login: &Login) -> Result<Request,
     let secret = match &login.credentials {
         LoginCredentials::Password { password, .. } => password.expose_secret(),
         LoginCredentials::Token(token) => token.expose_secret(),
-        LoginCredentials::ApplicationCredential { secret, .. } => secret.expose_secret(),
+        LoginCredentials::ApplicationCredential { secret, .. }
+        | LoginCredentials::NamedApplicationCredential { secret, .. } => secret.expose_secret(),
     };
     // Reserve room for the worst-case escaping. Reallocating would leave a copy of the secret in memory.
     let mut buffer = Zeroizing::new(Vec::with_capacity(6 * secret.len() + 16 * 1024));
@@ -72,7 +73,7 @@ pub(crate) fn parse_login_answer(answer: &Answer, address: &BaseUrl) -> Result<L
         }
         404 if is_keystone_error(answer) => {
             return refused(
-                "Keystone does not know the application credential; check OS_APPLICATION_CREDENTIAL_ID",
+                "Keystone does not know the application credential; check OS_APPLICATION_CREDENTIAL_ID or _NAME",
             );
         }
         400 | 403 => return refused("Keystone rejects the login request; check the OS_ variables"),
@@ -183,6 +184,14 @@ fn login_body<'a>(credentials: &'a LoginCredentials, scope: &'a RequestedScope) 
         LoginCredentials::ApplicationCredential { id, secret } => (
             "application_credential",
             object([("id", BorrowedJson::Text(id)), ("secret", BorrowedJson::Text(secret.expose_secret()))]),
+        ),
+        LoginCredentials::NamedApplicationCredential { user, name, secret } => (
+            "application_credential",
+            object([
+                ("user", BorrowedJson::Object(id_or_name_json(user))),
+                ("name", BorrowedJson::Text(name)),
+                ("secret", BorrowedJson::Text(secret.expose_secret())),
+            ]),
         ),
     };
     let identity = object([("methods", BorrowedJson::List([method])), (method, details)]);

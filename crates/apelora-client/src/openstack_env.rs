@@ -54,6 +54,9 @@ pub fn parse_openstack_env(get: &dyn Fn(&str) -> Option<String>) -> Result<OpenS
         |name: &str| ClientError::Setting(format!("{name}: not set, and OS_AUTH_TYPE {kind} needs it"));
     let required = |name: &str| get(name).ok_or_else(|| missing(name));
     let secret = |name: &str| required(name).map(SecretString::from);
+    let user = || {
+        id_or_name(&get, "OS_USERNAME", "OS_USER_ID", "OS_USER_DOMAIN").ok_or_else(|| missing("OS_USERNAME"))
+    };
     let auth = match kind {
         "none" => Auth::None,
         "http_basic" => Auth::HttpBasic { user: required("OS_USERNAME")?, password: secret("OS_PASSWORD")? },
@@ -63,15 +66,26 @@ pub fn parse_openstack_env(get: &dyn Fn(&str) -> Option<String>) -> Result<OpenS
         }
         "password" | "v3password" => {
             let url = required("OS_AUTH_URL")?;
-            let user = id_or_name(&get, "OS_USERNAME", "OS_USER_ID", "OS_USER_DOMAIN")
-                .ok_or_else(|| missing("OS_USERNAME"))?;
-            keystone_auth(&get, url, LoginCredentials::Password { user, password: secret("OS_PASSWORD")? })?
+            keystone_auth(
+                &get,
+                url,
+                LoginCredentials::Password { user: user()?, password: secret("OS_PASSWORD")? },
+            )?
         }
         "v3applicationcredential" => {
             let url = required("OS_AUTH_URL")?;
-            let id = required("OS_APPLICATION_CREDENTIAL_ID")?;
-            let secret = secret("OS_APPLICATION_CREDENTIAL_SECRET")?;
-            keystone_auth(&get, url, LoginCredentials::ApplicationCredential { id, secret })?
+            let secret = || secret("OS_APPLICATION_CREDENTIAL_SECRET");
+            let credentials =
+                match (get("OS_APPLICATION_CREDENTIAL_ID"), get("OS_APPLICATION_CREDENTIAL_NAME")) {
+                    (Some(id), _) => LoginCredentials::ApplicationCredential { id, secret: secret()? },
+                    (None, Some(name)) => LoginCredentials::NamedApplicationCredential {
+                        user: user()?,
+                        name,
+                        secret: secret()?,
+                    },
+                    (None, None) => return Err(missing("OS_APPLICATION_CREDENTIAL_ID")),
+                };
+            keystone_auth(&get, url, credentials)?
         }
         other => {
             return Err(ClientError::Setting(format!(
@@ -91,7 +105,12 @@ fn keystone_auth(
     let project = id_or_name(get, "OS_PROJECT_NAME", "OS_PROJECT_ID", "OS_PROJECT_DOMAIN");
     let scope = match (get("OS_SYSTEM_SCOPE").as_deref(), project) {
         // Keystone refuses an explicit scope with an application credential.
-        _ if matches!(credentials, LoginCredentials::ApplicationCredential { .. }) => {
+        _ if matches!(
+            credentials,
+            LoginCredentials::ApplicationCredential { .. }
+                | LoginCredentials::NamedApplicationCredential { .. }
+        ) =>
+        {
             RequestedScope::Implicit
         }
         (None, Some(project)) => RequestedScope::Project(project),

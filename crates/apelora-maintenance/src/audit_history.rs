@@ -77,6 +77,9 @@ pub enum MaintenanceAction {
     /// Flag and entries were reconciled.
     #[strum(serialize = "maintenance.reconciled")]
     Reconciled,
+    /// A hold made Apelora refuse a request.
+    #[strum(serialize = "node.request_refused")]
+    RequestRefused,
     /// The deletion of a node with entries was passed to Ironic.
     #[strum(serialize = "node.deletion_requested")]
     DeletionRequested,
@@ -337,6 +340,9 @@ fn entry_json(entry: &Entry) -> Value {
             serde_json::from_str(text).unwrap_or_else(|_| Value::String(text.to_owned()))
         }),
     });
+    if let Some(name) = &entry.asserted_by_name {
+        json["asserted_by_name"] = name.as_str().into();
+    }
     if entry.has_reference() {
         json["reference"] = entry.reference.as_str().into();
     }

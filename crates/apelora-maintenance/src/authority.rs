@@ -5,13 +5,15 @@ use crate::{Entry, Scope};
 /// The authority of a caller on one node.
 ///
 /// The API server computes the authority from the caller's credentials and the locked node row.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Authority {
     /// The caller's rank on this node. The value is `None` for a caller who is neither an operator nor in the
     /// owner's or lessee's project. Policy may still admit such a caller.
     pub scope: Option<Scope>,
     /// The user name for `asserted_by`, at most 255 characters.
     pub user: String,
+    /// The name that people know the user by, if `user` is an id. It is only shown, and decides nothing.
+    pub name: Option<String>,
     /// The caller's project. The value is empty if there is none.
     pub project: String,
 }
@@ -28,7 +30,12 @@ pub enum FloorRefusal {
 impl Authority {
     /// Returns the authority with which Apelora itself acts, under the user name `name`.
     pub fn service(name: &str) -> Self {
-        Self { scope: Some(Scope::System), user: name.to_owned(), project: String::new() }
+        Self { scope: Some(Scope::System), user: name.to_owned(), name: None, project: String::new() }
+    }
+
+    /// The user's name, or else the id.
+    pub fn label(&self) -> &str {
+        self.name.as_deref().unwrap_or(&self.user)
     }
 
     /// Checks that the caller has the minimum authority (the floor) to release `entry`. No policy can

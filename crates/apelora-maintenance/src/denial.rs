@@ -37,6 +37,8 @@ pub enum Denial {
     /// The caller may not release the listed entries (403). The list is never empty and has the same order as
     /// the node's entries.
     Blocked(Vec<Blocker>),
+    /// The caller would move the given window, and is not its author (403).
+    WindowOfAnother(Uuid),
     /// The node has no active entry with the given id (404).
     NoSuchEntry(Uuid),
 }
@@ -107,10 +109,10 @@ impl Blocker {
     ///
     /// The text names author and reference, so `actor` must have passed the entry's floor.
     pub(crate) fn deliberate(entry: &Entry, actor: &Authority) -> Option<Self> {
-        let (author, reference) = (entry.asserted_by.clone(), entry.reference.clone());
+        let (author, reference) = (entry.author().to_owned(), entry.reference.clone());
         let reason = match entry {
             _ if entry.is_legal_hold() => BlockerReason::LegalHold(reference),
-            _ if entry.locks_power() && author == actor.user => BlockerReason::OwnLock(author),
+            _ if entry.locks_power() && entry.asserted_by == actor.user => BlockerReason::OwnLock(author),
             _ if entry.locks_power() => BlockerReason::LockedBy(author, entry.asserted_at),
             _ if entry.has_reference() => BlockerReason::Referenced(author, reference),
             _ => return None,
@@ -214,7 +216,7 @@ impl fmt::Display for Denial {
                     crate::json::format_iso(existing.asserted_at),
                 )?;
                 if !existing.asserted_by.is_empty() {
-                    write!(f, " by {}", existing.asserted_by)?;
+                    write!(f, " by {}", existing.author())?;
                 }
                 if !existing.asserted_by_project.is_empty() {
                     write!(f, " of project {}", existing.asserted_by_project)?;
@@ -233,6 +235,11 @@ impl fmt::Display for Denial {
             Self::Blocked(blockers) => {
                 f.write_str(&blockers.iter().map(Blocker::to_string).collect::<Vec<_>>().join("; "))
             }
+            Self::WindowOfAnother(uuid) => write!(
+                f,
+                "Only its author can move the window {uuid}, from the project that planned it. Ask them, or cancel it and \
+                 plan one of your own"
+            ),
             Self::NoSuchEntry(uuid) => write!(f, "Maintenance entry {uuid} could not be found."),
         }
     }

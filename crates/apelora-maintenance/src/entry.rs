@@ -44,6 +44,8 @@ pub struct Entry {
     pub scope: Scope,
     /// Who created the entry: a user id, an http_basic user, [`crate::CONDUCTOR`] or [`crate::MIGRATION`].
     pub asserted_by: String,
+    /// The author's name, if `asserted_by` is an id and the name is known.
+    pub asserted_by_name: Option<String>,
     /// The asserter's project. It is empty for Apelora itself and for callers without a project.
     pub asserted_by_project: String,
     /// When it was asserted, in UTC and whole seconds.
@@ -57,6 +59,11 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// The author's name, or else the id.
+    pub fn author(&self) -> &str {
+        self.asserted_by_name.as_deref().unwrap_or(&self.asserted_by)
+    }
+
     /// Whether to hide who created this entry from a user with the scope `reader`.
     ///
     /// Returns `true` if the entry's scope outranks `reader`, or if the user has no scope on the node
@@ -108,6 +115,11 @@ impl Entry {
         Some(format!("from {} until {}", json::format_iso(from), json::format_iso(until)))
     }
 
+    /// Whether `user` is the id or the name of the entry's author.
+    pub fn is_by(&self, user: &str) -> bool {
+        self.asserted_by == user || self.author() == user
+    }
+
     /// Whether the planned end has passed.
     pub fn is_overdue(&self, now: PrimitiveDateTime) -> bool {
         self.planned_end().is_some_and(|end| end < now)
@@ -155,6 +167,7 @@ impl Entry {
     pub fn redacted_for(mut self, reader: Option<Scope>) -> Self {
         if self.hides_asserter_from(reader) {
             self.asserted_by.clear();
+            self.asserted_by_name = None;
             self.asserted_by_project.clear();
         }
         match self.entry_type.as_str() {

@@ -29,6 +29,9 @@ pub enum FieldProblem {
         "Only a scheduled_window has a from: other entries begin at once. Leave from out, or change the type"
     )]
     StartWithoutWindow,
+    /// The request moves a window, and has another type.
+    #[error("Only a scheduled_window can be moved. Leave moves out, or change the type")]
+    MoveWithoutWindow,
     /// A window's `extra` has one of the keys that Apelora writes itself.
     #[error(
         "The extra of a scheduled_window must not contain from or until. Give them as fields of their own"

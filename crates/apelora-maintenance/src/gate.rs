@@ -100,7 +100,8 @@ impl fmt::Display for Refusal<'_> {
 
 impl Obstacle<'_> {
     fn for_operator(&self) -> String {
-        let Entry { uuid, entry_type, asserted_by: user, reference, .. } = self.entry;
+        let Entry { uuid, entry_type, reference, .. } = self.entry;
+        let user = self.entry.author();
         let node = self.node.name.as_ref().unwrap_or(&self.node.uuid);
         let subject = match self.relation {
             Relation::Itself => format!("Node {node}"),

@@ -1,66 +1,125 @@
-//! The holds that a change placed or released, for messages to people.
+//! What a change did to holds and windows, for messages to people.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{AuditEvent, CONDUCTOR, MaintenanceAction, Plan};
+use crate::entry_types::SCHEDULED_WINDOW;
+use crate::{AuditEvent, CONDUCTOR, MaintenanceAction, Plan, json};
 
 /// Maximum length of a reason or a note in an event, in characters. A message has no room for more.
 const TEXT_MAX_CHARS: usize = 300;
 
-/// A hold was placed or released.
+/// A hold was placed or released, or the plans for a window changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HoldEvent {
-    /// Whether the hold was released. Otherwise it was placed.
-    pub released: bool,
+    /// What happened.
+    #[serde(flatten)]
+    pub change: HoldChange,
     /// The node's name, or its UUID if it has none.
     pub node: String,
     /// The entry's type.
     pub entry_type: String,
-    /// The user who placed or released the hold.
+    /// The name of the user who made the change.
     pub user: String,
-    /// The beginning of the hold's reason.
+    /// The beginning of the hold's reason. `None` for a legal hold, because anybody may read a message.
     pub reason: Option<String>,
-    /// The beginning of the note that was given with the release.
+    /// The beginning of the note that was given with the release. `None` for a legal hold.
     pub note: Option<String>,
+    /// When a window starts and ends, in words. `None` once it is over.
+    #[serde(default)]
+    pub times: Option<String>,
+}
+
+/// What happened to a hold.
+///
+/// Older servers skip an event without `released`, so they cannot announce a planned window as placed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum HoldChange {
+    /// The hold was placed or released.
+    Entry {
+        /// Whether it was released.
+        released: bool,
+    },
+    /// The plans for a window changed.
+    Window {
+        /// How they changed.
+        window: WindowChange,
+    },
+}
+
+/// How the plans for a window changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WindowChange {
+    /// It was planned for later.
+    Planned,
+    /// It got other times.
+    Moved,
+    /// It was cancelled before its start.
+    Cancelled,
+    /// It could not start.
+    Missed,
 }
 
 impl Plan {
-    /// Returns the holds that the plan places or releases. Apelora's own entries are no holds.
+    /// Returns what the plan does to holds and windows. Apelora's own entries are no holds.
     pub fn hold_events(&self) -> Vec<HoldEvent> {
-        self.audit().iter().flat_map(hold_events).collect()
+        self.audit().iter().flat_map(AuditEvent::hold_events).collect()
     }
 }
 
 impl AuditEvent {
-    /// Returns the holds that the row places or releases.
+    /// Returns what the row says about holds and windows.
     pub fn hold_events(&self) -> Vec<HoldEvent> {
-        hold_events(self)
+        let Some(change) = self.hold_change() else { return Vec::new() };
+        let entries = match self.evidence["entries"].as_array() {
+            Some(entries) => entries.as_slice(),
+            None => std::slice::from_ref(&self.evidence["entry"]),
+        };
+        let holds = entries.iter().filter(|entry| entry["asserted_by"] != CONDUCTOR);
+        holds.map(|entry| self.hold_event(change, entry)).collect()
+    }
+
+    fn hold_change(&self) -> Option<HoldChange> {
+        let window = match self.action {
+            MaintenanceAction::Asserted => return Some(HoldChange::Entry { released: false }),
+            MaintenanceAction::Released | MaintenanceAction::NodeDeleted => {
+                return Some(HoldChange::Entry { released: true });
+            }
+            MaintenanceAction::Planned => WindowChange::Planned,
+            MaintenanceAction::Cancelled => WindowChange::Cancelled,
+            MaintenanceAction::Missed => WindowChange::Missed,
+            MaintenanceAction::Amended
+                if window_times(&self.evidence["entry"]) != window_times(&self.evidence["before"]) =>
+            {
+                WindowChange::Moved
+            }
+            _ => return None,
+        };
+        Some(HoldChange::Window { window })
+    }
+
+    fn hold_event(&self, change: HoldChange, entry: &Value) -> HoldEvent {
+        let text = |value: &Value| value.as_str().map(|text| text.chars().take(TEXT_MAX_CHARS).collect());
+        let author = text(&entry["asserted_by_name"]).or_else(|| text(&entry["asserted_by"]));
+        HoldEvent {
+            change,
+            node: self.node_name.clone().unwrap_or_else(|| self.node_uuid.clone()),
+            entry_type: text(&entry["type"]).unwrap_or_default(),
+            // Apelora starts and ends a window for its author.
+            user: author
+                .filter(|_| self.actor.user == CONDUCTOR)
+                .unwrap_or_else(|| self.actor.label().to_owned()),
+            reason: text(&entry["reason"]),
+            note: text(&self.evidence["note"]),
+            times: window_times(entry).filter(|_| change != HoldChange::Entry { released: true }),
+        }
     }
 }
 
-fn hold_events(row: &AuditEvent) -> Vec<HoldEvent> {
-    let entries = match row.action {
-        MaintenanceAction::Asserted | MaintenanceAction::Released => {
-            std::slice::from_ref(&row.evidence["entry"])
-        }
-        MaintenanceAction::NodeDeleted => row.evidence["entries"].as_array().map_or(&[][..], Vec::as_slice),
-        _ => &[],
-    };
-    let text = |value: &Value| value.as_str().map(|text| text.chars().take(TEXT_MAX_CHARS).collect());
-    entries
-        .iter()
-        .filter(|entry| entry["asserted_by"] != CONDUCTOR)
-        .map(|entry| HoldEvent {
-            released: row.action != MaintenanceAction::Asserted,
-            node: row.node_name.clone().unwrap_or_else(|| row.node_uuid.clone()),
-            entry_type: text(&entry["type"]).unwrap_or_default(),
-            // Apelora starts and ends a window for its author.
-            user: text(&entry["asserted_by"])
-                .filter(|_| row.actor.user == CONDUCTOR)
-                .unwrap_or_else(|| row.actor.user.clone()),
-            reason: text(&entry["reason"]),
-            note: text(&row.evidence["note"]),
-        })
-        .collect()
+fn window_times(entry: &Value) -> Option<String> {
+    let time = |key: &str| entry["extra"][key].as_str().and_then(json::parse_iso).map(json::format_short);
+    let (from, until) = time("from").zip(time("until")).filter(|_| entry["type"] == SCHEDULED_WINDOW)?;
+    Some(format!("from {from} until {until}"))
 }

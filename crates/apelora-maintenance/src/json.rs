@@ -114,6 +114,12 @@ pub fn format_iso(at: PrimitiveDateTime) -> String {
     text + "+00:00"
 }
 
+/// Formats a UTC time for a sentence, such as `2026-11-30 16:00 UTC`. Seconds are omitted if they are zero.
+pub fn format_short(at: PrimitiveDateTime) -> String {
+    let seconds = if at.second() == 0 { String::new() } else { format!(":{:02}", at.second()) };
+    format!("{} {:02}:{:02}{seconds} UTC", at.date(), at.hour(), at.minute())
+}
+
 /// Parses an ISO 8601 time or date. A time without an offset is taken as UTC, and a date alone as 00:00 on
 /// that day.
 ///

@@ -16,6 +16,7 @@ mod denial;
 mod entry;
 pub mod entry_types;
 mod field_problem;
+pub mod flag_permission;
 pub mod gate;
 mod hold_event;
 pub mod json;
@@ -23,6 +24,7 @@ mod node;
 mod operation;
 mod plan;
 mod reason;
+mod refused_request;
 mod scope;
 pub mod shutdown_lock;
 
@@ -34,11 +36,12 @@ pub use entry::{
     REFERENCE_MAX_CHARS,
 };
 pub use field_problem::FieldProblem;
-pub use hold_event::HoldEvent;
+pub use hold_event::{HoldChange, HoldEvent, WindowChange};
 pub use node::{LockedNode, NodeFacts, Stamp};
 pub use operation::{FaultKind, NewEntry, Operation};
 pub use plan::{Amendment, Outcome, Plan, miss_window_of_deleted_node, plan};
 pub use reason::combined_reason;
+pub use refused_request::RefusedRequest;
 pub use scope::{Scope, UnknownScope};
 
 /// The user name in `asserted_by` for entries that Apelora creates itself, such as faults. No http_basic user

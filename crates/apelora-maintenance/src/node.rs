@@ -39,7 +39,7 @@ pub struct LockedNode {
     pub entries: Vec<Entry>,
     /// Its windows that have not started, the earliest first.
     ///
-    /// A caller may leave this empty for operations that neither add nor release one entry, nor advance windows.
+    /// A caller may leave this empty unless it adds or releases one entry, advances windows or deletes the node.
     pub planned: Vec<Entry>,
 }
 

@@ -51,7 +51,9 @@ pub enum Operation {
     AdvanceWindows,
     /// Update the entries to match the flag after another service, such as Ironic, has changed it.
     Reconcile,
-    /// Release all entries because the node is being deleted. The user must be allowed to release them.
+    /// Release all entries because the node is being deleted.
+    ///
+    /// The user must be allowed to release them, and to cancel the planned windows.
     DeleteNode,
 }
 
@@ -77,6 +79,8 @@ pub struct NewEntry {
     pub from: Option<PrimitiveDateTime>,
     /// The planned end, in UTC and whole seconds. Only a window ends by itself.
     pub until: Option<PrimitiveDateTime>,
+    /// The caller's window that gets these times, however far away they are. With only `from`, it keeps its length.
+    pub moves: Option<Uuid>,
 }
 
 /// The values of `nodes.fault` that Ironic knows.

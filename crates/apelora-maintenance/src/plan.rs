@@ -471,6 +471,7 @@ impl<'a> Draft<'a> {
             reason,
             scope,
             asserted_by: self.actor.user.clone(),
+            asserted_by_name: self.actor.name.clone(),
             asserted_by_project: self.actor.project.clone(),
             asserted_at: self.stamp.at,
             extra,

@@ -12,6 +12,7 @@ use crate::holds::HoldMemory;
 use crate::message::Content;
 use crate::proofs::{Proof, ProofMemory};
 use crate::verdict::{Update, VerdictMemory};
+use crate::windows::{RunningWindow, WindowMemory};
 
 /// How long a server that cannot tell waits for another one that can.
 const DOUBT_WAIT: Duration = Duration::from_secs(10);
@@ -34,6 +35,10 @@ pub struct Input<'a> {
     pub status: &'a Status,
     /// The hold events that are not yet announced, each with its time, oldest first.
     pub hold_events: &'a [(Duration, HoldEvent)],
+    /// The windows that end within [`crate::WINDOW_WARNING`].
+    pub ending_windows: &'a [RunningWindow],
+    /// Whether Ironic manages the nodes.
+    pub is_beside_ironic: bool,
     /// The newest proofs that a member is off, newest first. They must be read before `status`.
     pub proofs: &'a [Proof],
     /// The targets that take messages.
@@ -49,6 +54,7 @@ pub struct Memory {
     verdict: VerdictMemory,
     health: HealthMemory,
     holds: HoldMemory,
+    windows: WindowMemory,
     proofs: ProofMemory,
     /// Since when only servers that cannot tell have made a round.
     doubt_since: Option<Duration>,
@@ -131,13 +137,14 @@ pub fn announce(memory: &Memory, input: &Input<'_>) -> Announced {
     let all: Vec<&Listener> = listeners.iter().collect();
     let holds = memory.holds.summarise(input.hold_events, now);
     let covers_hold_events = holds.is_some();
-    for content in [memory.health.update(status, now), holds].into_iter().flatten() {
+    let windows = memory.windows.update(input.ending_windows, now, input.is_beside_ironic);
+    for content in [memory.health.update(status, now), holds, windows].into_iter().flatten() {
         send(&all, false, content);
     }
     Announced { memory, messages, covers_hold_events }
 }
 
-/// Whether the heartbeat URL may be called: a worker watches the cluster, and messages would reach somebody.
+/// Whether the heartbeat URL may be called: a worker watches the cluster if there is one, and messages would reach somebody.
 ///
 /// `failing` says for each target that takes messages whether it keeps failing.
 pub fn may_beat(status: &Status, failing: &[bool]) -> bool {

@@ -1,8 +1,11 @@
-//! Messages about holds that were placed or released. Overdue work is a finding of the verdict.
+//! Messages about holds that were placed or released, and about plans for windows.
+//!
+//! Overdue work is a finding of the verdict.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use apelora_maintenance::HoldEvent;
+use apelora_maintenance::{HoldChange, HoldEvent, WindowChange};
 use serde::{Deserialize, Serialize};
 
 use crate::message::{Content, Topic, list};
@@ -57,29 +60,53 @@ fn describe_events(events: &[&HoldEvent]) -> Content {
             None => groups.push((change, vec![&event.node])),
         }
     }
-    let line = |(change, nodes): &(HoldEvent, Vec<&str>)| {
-        let HoldEvent { released, entry_type, user, reason, note, .. } = change;
-        let verb = if *released { "Released" } else { "Placed" };
+    let line = |(event, nodes): &(HoldEvent, Vec<&str>)| {
+        let HoldEvent { change, entry_type, user, reason, note, times, .. } = event;
+        let (_, _, lead) = words(*change);
+        let times = times.as_ref().map(|times| format!(", {times}")).unwrap_or_default();
         let (reason, note) = (quoted("Reason", reason.as_deref()), quoted("Note", note.as_deref()));
-        format!("{verb} by {user}: {entry_type} on {}.{reason}{note}", list(nodes))
+        format!("{lead} {user}: {entry_type} on {}{times}.{reason}{note}", list(nodes))
     };
-    let holds = |count: usize| if count == 1 { "1 hold".to_owned() } else { format!("{count} holds") };
-    let released = events.iter().filter(|event| event.released).count();
-    let title = match (events, events.len() - released, released) {
-        ([only], _, 0) => format!("Hold placed on {}", only.node),
-        ([only], _, _) => format!("Hold released on {}", only.node),
-        (_, placed, 0) => format!("{} placed", holds(placed)),
-        (_, 0, released) => format!("{} released", holds(released)),
-        (_, placed, released) => format!("{} placed, {released} released", holds(placed)),
+    Content::new(Topic::HoldsChanged, &title(events), limited(groups.iter().map(line).collect()))
+}
+
+/// Returns the noun and the verb for a title, and the words before the user's name in a line.
+const fn words(change: HoldChange) -> (&'static str, &'static str, &'static str) {
+    match change {
+        HoldChange::Entry { released: false } => ("Hold", "placed", "Placed by"),
+        HoldChange::Entry { released: true } => ("Hold", "released", "Released by"),
+        HoldChange::Window { window: WindowChange::Planned } => ("Window", "planned", "Planned by"),
+        HoldChange::Window { window: WindowChange::Moved } => ("Window", "moved", "Moved by"),
+        HoldChange::Window { window: WindowChange::Cancelled } => ("Window", "cancelled", "Cancelled by"),
+        HoldChange::Window { window: WindowChange::Missed } => ("Window", "missed", "Missed, and planned by"),
+    }
+}
+
+/// Returns a title such as "3 holds placed, 1 released, 2 windows planned".
+fn title(events: &[&HoldEvent]) -> String {
+    if let [only] = events {
+        let (noun, verb, _) = words(only.change);
+        return format!("{noun} {verb} on {}", only.node);
+    }
+    let mut counts = BTreeMap::<_, usize>::new();
+    for event in events {
+        *counts.entry(words(event.change)).or_default() += 1;
+    }
+    let mut previous = "";
+    let part = |((noun, verb, _), count): ((&'static str, &str, &str), usize)| {
+        if std::mem::replace(&mut previous, noun) == noun {
+            return format!("{count} {verb}");
+        }
+        format!("{count} {}{} {verb}", noun.to_lowercase(), if count == 1 { "" } else { "s" })
     };
-    Content::new(Topic::HoldsChanged, &title, limited(groups.iter().map(line).collect()))
+    counts.into_iter().map(part).collect::<Vec<_>>().join(", ")
 }
 
 fn quoted(label: &str, text: Option<&str>) -> String {
     text.map(|text| format!(" {label}: \"{text}\"")).unwrap_or_default()
 }
 
-fn limited(mut lines: Vec<String>) -> Vec<String> {
+pub(crate) fn limited(mut lines: Vec<String>) -> Vec<String> {
     if let more @ 1.. = lines.len().saturating_sub(LINES_MAX) {
         lines.truncate(LINES_MAX);
         lines.push(format!("And {more} more."));

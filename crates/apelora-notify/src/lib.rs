@@ -12,9 +12,11 @@ mod retry;
 #[cfg(test)]
 mod tests;
 mod verdict;
+mod windows;
 
 pub use announce::{Announced, Input, Listener, Memory, Outgoing, announce, may_beat};
 pub use holds::HOLD_BATCH;
 pub use message::{Content, Message, Severity, Topic};
 pub use proofs::{PROOF_BATCH, Proof};
 pub use retry::{Failure, FailureKind, HEARTBEAT_INTERVAL, NextStep, OUTBOX_RETENTION, after_attempt};
+pub use windows::{RunningWindow, WINDOW_WARNING};

@@ -23,9 +23,12 @@ pub enum Topic {
     /// A BMC reports another health.
     #[serde(rename = "health.changed")]
     HealthChanged,
-    /// Holds were placed or released.
+    /// Holds were placed or released, or the plans for windows changed.
     #[serde(rename = "holds.changed")]
     HoldsChanged,
+    /// A window ends soon.
+    #[serde(rename = "window.ending")]
+    WindowEnding,
     /// The first message to a new target.
     #[serde(rename = "target.added")]
     TargetAdded,

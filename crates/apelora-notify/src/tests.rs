@@ -8,13 +8,14 @@ use std::time::Duration;
 use apelora_api::{Finding, Level, OpenEnum, ServerStatus, Status};
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::status::Health;
-use apelora_maintenance::HoldEvent;
+use apelora_maintenance::json::{format_iso, parse_iso};
+use apelora_maintenance::{Entry, HoldChange, HoldEvent, Scope};
 
 use crate::Topic::{
     AllClear, HealthChanged, HoldsChanged, RecoveryFinished, RecoveryMissed, Reminder, TargetAdded,
     VerdictChanged,
 };
-use crate::{Content, Input, Listener, Memory, Proof, Severity, Topic, announce, may_beat};
+use crate::{Content, Input, Listener, Memory, Proof, RunningWindow, Severity, Topic, announce, may_beat};
 
 const HOUR: u64 = 3_600;
 
@@ -58,6 +59,7 @@ fn status(s3: MemberState, findings: &[Finding], down: &[&str]) -> Status {
         findings: findings.to_vec(),
         instances: 6,
         down: down.iter().map(ToString::to_string).collect(),
+        holds: None,
     }
 }
 
@@ -104,6 +106,7 @@ struct Rig {
     writes: usize,
     listeners: Vec<Listener>,
     events: Vec<(Duration, HoldEvent)>,
+    windows: Vec<RunningWindow>,
     proofs: Vec<Proof>,
     /// The second, the target and the content of each message.
     sent: Vec<(u64, String, Content)>,
@@ -118,6 +121,7 @@ impl Rig {
             writes: 0,
             listeners: vec![listener("all"), listener("pager")],
             events: Vec::new(),
+            windows: Vec::new(),
             proofs: Vec::new(),
             sent: Vec::new(),
         };
@@ -136,6 +140,8 @@ impl Rig {
                 now: Duration::from_secs(self.now),
                 status: &status,
                 hold_events: &self.events,
+                ending_windows: &self.windows,
+                is_beside_ironic: true,
                 proofs: &self.proofs,
                 listeners: &self.listeners,
             };
@@ -172,12 +178,13 @@ impl Rig {
 
     fn hold(&mut self, node: &str, released: bool, reason: &str) {
         let event = HoldEvent {
-            released,
+            change: HoldChange::Entry { released },
             node: node.to_owned(),
             entry_type: "operator_hold".to_owned(),
             user: "alice".to_owned(),
             reason: Some(reason.to_owned()),
             note: None,
+            times: None,
         };
         self.events.push((Duration::from_secs(self.now), event));
     }
@@ -632,4 +639,55 @@ fn a_call_during_a_recovery_waits_for_its_summary_only_while_the_restarts_go_on(
         rig.play(&status, 1);
         assert_eq!(rig.topics("pager"), [VerdictChanged]);
     }
+}
+
+#[test]
+fn the_end_of_a_piece_of_work_is_announced_once_and_again_after_a_move() {
+    let mut rig = Rig::new();
+    let began = rig.now;
+    let at = |second: u64| parse_iso("2027-01-15T08:00:00Z").unwrap() + Duration::from_secs(second);
+    let window = |node: &str, end: u64| RunningWindow {
+        node: node.to_owned(),
+        entry: Entry {
+            uuid: uuid::Uuid::nil(),
+            entry_type: "scheduled_window".to_owned(),
+            reason: None,
+            scope: Scope::System,
+            asserted_by: "a65da79b".to_owned(),
+            asserted_by_name: Some("anna".to_owned()),
+            asserted_by_project: String::new(),
+            asserted_at: at(0),
+            extra: Some(format!(
+                r#"{{"from": "{}", "until": "{}"}}"#,
+                format_iso(at(0)),
+                format_iso(at(end))
+            )),
+            reference: "CHG-1".to_owned(),
+        },
+    };
+    rig.windows = vec![window("n1", HOUR), window("n2", HOUR)];
+    rig.play(&protected(), HOUR - 60);
+    rig.windows = vec![window("n1", 2 * HOUR)];
+    rig.play(&protected(), 2 * HOUR);
+    let sent: Vec<_> = rig
+        .sent
+        .iter()
+        .map(|(at, to, content)| (at + 1 - began, to.as_str(), content.title.as_str()))
+        .collect();
+    let titles = ["The windows on 2 nodes end soon", "The window on n1 ends soon"];
+    assert_eq!(sent, [(HOUR - 900, "all", titles[0]), (2 * HOUR - 900, "all", titles[1])]);
+    let lines = rig.sent[0].2.lines.clone();
+    assert_eq!(lines[0], "The window CHG-1 of anna on n1 and n2 ends at 2027-01-15 09:00 UTC.");
+    assert!(lines[1].contains("Ironic then switches on") && lines[1].contains("power lock"), "{lines:?}");
+
+    rig.windows = vec![window("n1", 4 * HOUR)];
+    rig.play(&protected(), HOUR - 600);
+    let mut late = window("n2", 4 * HOUR);
+    late.entry.asserted_at = at(4 * HOUR - 660);
+    rig.windows.push(late);
+    rig.play(&protected(), HOUR);
+    assert_eq!(
+        rig.sent[2..].iter().map(|(.., content)| &content.title).collect::<Vec<_>>(),
+        [titles[1], titles[0]]
+    );
 }

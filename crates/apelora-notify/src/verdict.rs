@@ -132,11 +132,12 @@ impl VerdictMemory {
     pub(crate) fn greeting(&self, status: &Status, everything: bool) -> Content {
         let mut gist = Gist::of(status);
         let standing = gist.carry_over(&self.announced, status);
-        let earlier = self.description.clone().filter(|_| gist != self.announced);
+        // An older version may have called a person to a cluster that the site has never had.
+        let earlier = self.description.clone().filter(|_| gist != self.announced && status.has_cluster());
         let is_current = earlier.is_none();
         let content =
             earlier.unwrap_or_else(|| text::describe(status, Topic::VerdictChanged, &[], &standing));
-        text::greeting(content, is_current, everything)
+        text::greeting(content, status, is_current, everything)
     }
 
     /// Returns the message that is due.

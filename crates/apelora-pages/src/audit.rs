@@ -146,7 +146,7 @@ fn row_details(clock: PageTime, row: &AuditRow) -> Markup {
                     @if let Some((name, _)) = subject.as_ref().filter(|(name, _)| !text.contains(*name)) { (name) ": " }
                     (audit_text::render(row, &text))
                 }
-                span.quiet { (user_text(audit_text::actor(&row.user))) }
+                span.quiet { (user_text(audit_text::actor(row.actor()))) }
             }
             dl.facts {
                 @if let Some((name, url)) = &subject { dt { "About" } dd { a href=(url) { (name) } } }

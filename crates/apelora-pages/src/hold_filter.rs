@@ -1,6 +1,6 @@
 //! The filters of the Holds page. The API applies them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use apelora_api::{EntryFilter, NodeEntry};
 use apelora_maintenance::entry_types;
@@ -111,8 +111,11 @@ impl HoldFilter {
     /// Renders the form. It offers the authors of the `listed` holds.
     pub(crate) fn form(&self, viewer: &Viewer, listed: &[NodeEntry]) -> Markup {
         let people = listed.iter().filter(|placed| placed.entry.entry_type != entry_types::FAULT);
-        let authors = people.filter_map(|placed| placed.entry.asserted_by.as_ref()).chain([&self.user]);
-        let others: BTreeSet<_> = authors.filter(|user| !user.is_empty() && **user != viewer.name).collect();
+        let authors =
+            people.filter_map(|placed| placed.entry.asserted_by.as_ref().zip(placed.entry.author()));
+        let names: BTreeMap<_, _> = [(&self.user, self.user.as_str())].into_iter().chain(authors).collect();
+        let others = names.into_iter().filter(|(user, _)| !user.is_empty() && **user != viewer.name);
+        let others: BTreeSet<_> = others.map(|(user, name)| (name, user)).collect();
         let ages: BTreeSet<_> = AGE_CHOICES.into_iter().chain(self.days).collect();
         html! {
             form #filter.card.row role="search" action=(Section::Holds.url()) {
@@ -134,9 +137,9 @@ impl HoldFilter {
                             option value=(viewer.name) selected[self.user == viewer.name] { "me" }
                         }
                         // With ids, a choice survives an update of the page that adds an author.
-                        @for user in others {
+                        @for (name, user) in others {
                             option id=(format!("user-{}", url_encode(user))) value=(user) selected[self.user == *user] {
-                                (without_direction_controls(user_name(user)))
+                                (without_direction_controls(user_name(name)))
                             }
                         }
                     }

@@ -14,8 +14,9 @@ use crate::time_field::{time_field, with_zone};
 const EFFECTS: [(&str, &str); 3] = [
     (
         SCHEDULED_WINDOW,
-        "A scheduled window begins and ends by itself; without From, it begins now. Any other hold stays until \
-         somebody releases it, and is only marked as overdue after Until.",
+        "A scheduled window begins and ends by itself; without From, it begins now. Ironic then switches on a server \
+         that was on before, so work on hardware also needs a power lock. Any other hold stays until somebody releases \
+         it, and is only marked as overdue after Until.",
     ),
     (POWER_LOCK, POWER_LOCK_EFFECT),
     (LEGAL_HOLD, "A legal hold needs a reference and has no end. Owners and lessees do not see its text."),
@@ -39,13 +40,9 @@ pub fn amended_hold(form: &Form, entry: &MaintenanceEntry) -> NewMaintenanceEntr
     let mut hold = NewMaintenanceEntry {
         entry_type: entry.entry_type.clone(),
         reference: entry.reference().map(str::to_owned),
+        moves: entry.from().map(|_| entry.uuid.clone()),
         ..new_hold(form)
     };
-    // New times can make a window a new entry, which would lack the rest of `extra`.
-    if entry.is_planned() {
-        hold.extra.clone_from(&entry.extra);
-        hold.extra.retain(|key, _| key != "from" && key != "until");
-    }
     // A text field drops line breaks. They stay in a reason that the user did not edit.
     if let Some(reason) = &entry.reason
         && reason.replace(['\r', '\n'], "").trim() == form.get("reason")
@@ -56,8 +53,6 @@ pub fn amended_hold(form: &Form, entry: &MaintenanceEntry) -> NewMaintenanceEntr
 }
 
 /// Whether the new times of the planned window `entry` reach into another window of its author and reference.
-///
-/// The API would then change that other window.
 pub fn meets_other_window(
     hold: &NewMaintenanceEntry,
     entry: &MaintenanceEntry,

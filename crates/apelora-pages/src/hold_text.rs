@@ -44,8 +44,9 @@ pub(crate) fn type_tag(entry_type: &str) -> Markup {
 pub(crate) fn author(entry: &MaintenanceEntry) -> Markup {
     let scope = entry.scope.known();
     html! {
-        @match (&entry.asserted_by, scope) {
-            _ if entry.entry_type == entry_types::FAULT => span.quiet { "Apelora" },
+        @match (entry.author(), scope) {
+            // Beside Ironic, the faults that Ironic has found have its name.
+            _ if entry.entry_type == entry_types::FAULT => span.quiet { (entry.asserted_by_name.as_deref().unwrap_or("Apelora")) },
             (Some(user), scope) => {
                 (user_text(user_name(user)))
                 @if let Some(scope @ (Scope::Owner | Scope::Lessee)) = scope { " " span.tag { (scope) } }

@@ -14,6 +14,7 @@ use crate::member_state::{Tone, badge};
 use crate::pager::Pager;
 use crate::text::{count, node_link, node_name, url_encode, user_text};
 use crate::time_format::PageTime;
+use crate::verdict;
 
 /// Maximum number of rows per page. All holds of a reference share one row.
 const PAGE_SIZE: usize = 50;
@@ -64,6 +65,7 @@ pub fn holds(viewer: &Viewer, page: &HoldsPage<'_>) -> String {
     };
     let content = html! {
         (headline(listed, filter).render(None))
+        (verdict::problems(&Vec::from_iter(&viewer.findings_on_holds), None))
         (filter.form(viewer, &listed.maintenance))
         (tabs(page))
         @if releasable > 0 {

@@ -1,6 +1,6 @@
 //! The layout shared by all pages: title, navigation and current user.
 
-use apelora_api::Status;
+use apelora_api::{Finding, Status};
 use maud::{DOCTYPE, Markup, html};
 use time::PrimitiveDateTime;
 
@@ -72,6 +72,8 @@ pub struct Viewer {
     pub form: Form,
     /// The verdict for the title of the browser's tab. `None` if the user may not see it.
     pub verdict: Option<String>,
+    /// The findings of a site without a cluster, which the Holds page shows in place of the Servers page.
+    pub findings_on_holds: Vec<Finding>,
 }
 
 impl Viewer {
@@ -85,12 +87,19 @@ impl Viewer {
             notice: None,
             form: Form::default(),
             verdict: None,
+            findings_on_holds: Vec::new(),
         }
     }
 
     /// Puts the verdict into the title of the browser's tab. `None` means that it could not be read.
+    ///
+    /// A site without a cluster has no verdict for the tab, and no pages about servers and instances.
     #[must_use]
-    pub fn with_verdict(self, status: Option<&Status>) -> Self {
+    pub fn with_verdict(mut self, status: Option<&Status>) -> Self {
+        if let Some(status) = status.filter(|status| !status.has_cluster()) {
+            self.sections.retain(|section| !matches!(section, Section::Servers | Section::Instances));
+            return Self { findings_on_holds: status.findings.clone(), ..self };
+        }
         let verdict = status.map_or("The state of the servers is not known.", |status| &status.headline);
         Self { verdict: Some(verdict.to_owned()), ..self }
     }

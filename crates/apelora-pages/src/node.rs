@@ -64,6 +64,9 @@ pub struct HistoryRecord {
     /// The user who caused the event. The field is null if the viewer's authority is too low to see the name.
     #[serde(default)]
     pub user: Option<String>,
+    /// That user's name, if `user` is an id.
+    #[serde(default)]
+    pub user_name: Option<String>,
 }
 
 /// Renders the page of a node. `entries` are its holds and its planned windows. `history` is `None` if the user
@@ -260,7 +263,7 @@ fn history_item(clock: PageTime, record: &HistoryRecord) -> Markup {
             span.at { @if let Some(at) = &record.created_at { (clock.time_of_day(at)) } }
             span {
                 (user_text(&text))
-                @if let Some(user) = &record.user { span.quiet { " · " (user_text(crate::audit_text::actor(user))) } }
+                @if let Some(user) = record.user_name.as_ref().or(record.user.as_ref()) { span.quiet { " · " (user_text(crate::audit_text::actor(user))) } }
             }
         }
     }

@@ -95,7 +95,7 @@ pub(crate) fn card(clock: PageTime, rows: &[AuditRow]) -> Markup {
                             span {
                                 (outcome_badge(row))
                                 (linked_sentence(line, rows.len() >= ROWS_MAX && is_cut_off(line, rows)))
-                                span.quiet { " · " (user_text(actor(&row.user))) }
+                                span.quiet { " · " (user_text(actor(row.actor()))) }
                             }
                         }
                     }

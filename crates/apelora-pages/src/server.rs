@@ -358,11 +358,11 @@ fn planned_work_card(viewer: &Viewer, member: &Member, permissions: &HoldPermiss
             section #work.card {
                 h2 { "Planned work" }
                 @for lock in member.work_locks() {
-                    @let PowerLock { entry_uuid, reason, asserted_by, asserted_at, until, overdue, .. } = lock;
+                    @let PowerLock { entry_uuid, reason, asserted_at, until, overdue, .. } = lock;
                     div.lock id=(format!("lock-{entry_uuid}")) {
                         p {
                             (badge(if *overdue { Tone::Wrong } else { Tone::Wait }, if *overdue { "Overdue" } else { "Power lock" }))
-                            " by " b { (user_text(user_name(asserted_by))) } " for " (clock.age(asserted_at))
+                            " by " b { (user_text(user_name(lock.author()))) } " for " (clock.age(asserted_at))
                             @if let Some(reason) = reason { ": " (user_text(reason)) }
                             @if let Some(until) = until { ", planned until " (clock.time_of_day(until)) }
                         }
@@ -441,7 +441,7 @@ fn end_work_form(viewer: &Viewer, member: &Member, lock: &PowerLock) -> Markup {
         form.stack method="post" {
             input type="hidden" name="hold" value=(lock.entry_uuid);
             @if is_foreign {
-                p { (user_text(user_name(&lock.asserted_by))) " may be working there." }
+                p { (user_text(user_name(lock.author()))) " may be working there." }
                 (text_field(refused, "note", "How do you know that it is safe?", ""))
             }
             @if would_switch_off {

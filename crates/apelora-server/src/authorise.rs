@@ -147,7 +147,8 @@ pub(crate) fn authority(caller: &Caller, node: &NodeFacts) -> Authority {
             apelora_policy::authority(&caller.creds, owner, lessee, &caller.authority_settings).map(scope)
         }
     };
-    Authority { scope, user: caller.user.clone(), project: caller.project.clone() }
+    let name = Some(caller.name.clone()).filter(|name| *name != caller.user);
+    Authority { scope, user: caller.user.clone(), name, project: caller.project.clone() }
 }
 
 fn scope(rank: Rank) -> Scope {

@@ -3,7 +3,7 @@
 //! Source: tests/data/ironic/README.md section 1.3. An error text names the field and says what to do. It never
 //! contains internals such as SQL statements, paths or backtraces.
 
-use apelora_maintenance::Denial;
+use apelora_maintenance::{Denial, RefusedRequest};
 use http::{HeaderName, StatusCode};
 
 use crate::BadVersion;
@@ -60,6 +60,8 @@ pub(crate) struct Refusal {
     pub(crate) retry_after: Option<u16>,
     /// Whether the response has [`GATE_HEADER`].
     pub(crate) is_by_gate: bool,
+    /// What the audit trail gets, if a hold has caused the error and the error reaches the caller.
+    pub(crate) trace: Option<Box<RefusedRequest>>,
 }
 
 /// Ironic's text for requests that need a higher version.
@@ -67,13 +69,27 @@ const NOT_IN_VERSION: &str = "Request not acceptable.";
 
 impl ApiError {
     pub(crate) fn resource(status: StatusCode, text: impl Into<String>) -> Self {
-        Self::Resource(Refusal { status, text: text.into(), retry_after: None, is_by_gate: false })
+        Self::Resource(Refusal {
+            status,
+            text: text.into(),
+            retry_after: None,
+            is_by_gate: false,
+            trace: None,
+        })
     }
 
     /// Marks the error with [`GATE_HEADER`].
     pub(crate) fn by_gate(mut self) -> Self {
         if let Self::Resource(refusal) = &mut self {
             refusal.is_by_gate = true;
+        }
+        self
+    }
+
+    /// Marks the error as caused by a hold.
+    pub(crate) fn traced(mut self, request: RefusedRequest) -> Self {
+        if let Self::Resource(refusal) = &mut self {
+            refusal.trace = Some(Box::new(request));
         }
         self
     }
@@ -145,7 +161,13 @@ impl ApiError {
 
     /// Creates an error that tells the client to retry after `seconds`.
     pub(crate) fn retry_later(status: StatusCode, text: impl Into<String>, seconds: u16) -> Self {
-        Self::Resource(Refusal { status, text: text.into(), retry_after: Some(seconds), is_by_gate: false })
+        Self::Resource(Refusal {
+            status,
+            text: text.into(),
+            retry_after: Some(seconds),
+            is_by_gate: false,
+            trace: None,
+        })
     }
 
     /// Creates the 500 for an internal fault. Only the log has the details.
@@ -191,6 +213,7 @@ impl From<Denial> for ApiError {
             Denial::SystemOnly(_)
             | Denial::ReferenceNeedsSystemScope
             | Denial::NoAuthority
+            | Denial::WindowOfAnother(_)
             | Denial::Blocked(_) => StatusCode::FORBIDDEN,
             Denial::NoSuchEntry(_) => StatusCode::NOT_FOUND,
             Denial::Duplicate { .. } => StatusCode::CONFLICT,

@@ -33,6 +33,7 @@ mod openapi;
 mod policy;
 mod public_address;
 mod python_format;
+mod refusals;
 mod reload;
 mod request;
 mod request_pipeline;

@@ -31,7 +31,7 @@ const DEPTH_MAX: usize = 25;
 const DRAIN_MAX: usize = 8 << 20;
 
 /// A request with its complete body.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct BufferedRequest {
     pub(crate) method: Method,
     pub(crate) uri: Uri,

@@ -22,16 +22,16 @@ use tracing::{Instrument, error, info, info_span, warn};
 use crate::accept_header::Accept;
 use crate::admission::{self, Admission, Rejection};
 use crate::app::App;
-use crate::auth::{AuthFailure, Authenticator, Caller, LoginLimit, check_origin};
+use crate::auth::{AuthFailure, Authenticator, CLIENT_REQUEST, Caller, CallerKind, LoginLimit, check_origin};
 use crate::baremetal::RouteTemplate;
 use crate::error::ApiError;
 use crate::listener::ConnectionInfo;
-use crate::machine_accounts::RefusalLog;
 use crate::maintenance_version::Versions;
 use crate::metrics::Metrics;
 use crate::microversion;
 use crate::policy::Policy;
 use crate::public_address::PublicAddress;
+use crate::refusals::Repeats;
 use crate::request::{AuthenticatedRequest, BufferedRequest};
 use crate::response::{HandlerOutcome, ResponseContext, Success};
 use crate::simulation::Simulation;
@@ -52,7 +52,8 @@ pub(crate) struct Api {
     pub(crate) body_timeout: Duration,
     /// Limits `/readyz` and `/metrics` to one database query at a time.
     pub(crate) probe_lock: tokio::sync::Mutex<()>,
-    pub(crate) refusals: RefusalLog,
+    /// The refused requests of each machine account.
+    pub(crate) refusals: Repeats<String>,
     /// See [`crate::ServerConfig::has_caught_up`].
     pub(crate) has_caught_up: Option<tokio::sync::watch::Receiver<bool>>,
 }
@@ -131,6 +132,9 @@ impl Api {
                 } else {
                     with_deadline(started_at + WRITE_TIMEOUT, outcome).await
                 };
+                if let Some(error) = outcome.as_ref().err().filter(|_| !is_mere_question(&request)) {
+                    api.app.audit_refusal(error).await;
+                }
                 api.finish(&metadata, &outcome)
             }
         };
@@ -245,7 +249,7 @@ impl Api {
         }
         self.metrics.machine_account_refusals.inc();
         let stamp = self.app.stamp();
-        let Some(requests) = self.refusals.count(user, stamp.at) else { return };
+        let Some(requests) = self.refusals.count(&user.to_owned(), stamp.at) else { return };
         let reason = error.text().unwrap_or_default().to_owned();
         warn!(user, requests, why = reason, "requests of a machine account were refused");
         let (store, user) = (self.app.store().clone(), user.to_owned());
@@ -307,4 +311,11 @@ pub(crate) fn take_outcome(mut response: Response<Body>) -> Result<Success, ApiE
         }
         None => Err(ApiError::route_not_found()),
     }
+}
+
+/// Whether a refusal would say nothing about an attempt. No door has asked, and it is a preview or nobody's question.
+fn is_mere_question(request: &AuthenticatedRequest) -> bool {
+    let is_anonymous_read = request.request.method.is_safe() && request.caller.kind == CallerKind::NoAuth;
+    !request.request.headers.contains_key(CLIENT_REQUEST)
+        && (is_anonymous_read || request.request.uri.path().ends_with("/release-check"))
 }

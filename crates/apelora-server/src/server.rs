@@ -25,11 +25,11 @@ use crate::app::App;
 use crate::auth::{Authenticator, LoginLimit};
 use crate::config::{ClockAndIds, ServerConfig, StartError};
 use crate::listener::Listener;
-use crate::machine_accounts::RefusalLog;
 use crate::maintenance_version::Versions;
 use crate::metrics::{self, Metrics};
 use crate::policy::{Policy, PolicyReload};
 use crate::public_address::PublicAddress;
+use crate::refusals::Repeats;
 use crate::request_pipeline::{self, Api};
 use crate::ui::OpenPages;
 use crate::{baremetal, cluster, messages, openapi, reload, ui};
@@ -85,7 +85,7 @@ impl Server {
                 simulation: config.simulation.clone(),
                 body_timeout: config.limits.body_timeout,
                 probe_lock: Mutex::new(()),
-                refusals: RefusalLog::default(),
+                refusals: Repeats::default(),
                 has_caught_up: config.has_caught_up.clone(),
             });
             Ok(Self { config, listener, api })
@@ -130,6 +130,7 @@ impl Server {
             () = log_in_to_keystone(&api) => {}
             () = open_pages.watch(&api.app) => {}
             () = crate::windows::run(&api.app) => {}
+            () = api.app.audit_repeats() => {}
             () = readiness::follow_primary(api.app.store()) => {}
             () = messages::run(&api.app, config.public_endpoint.as_deref()) => {}
         }
@@ -137,6 +138,8 @@ impl Server {
         if tokio::time::timeout(config.limits.stop_timeout, api.admission.wait_until_idle()).await.is_err() {
             error!("some requests did not finish in time");
         }
+        // The log has these rows too, if the database is too slow.
+        let _ = tokio::time::timeout(readiness::READY_TIMEOUT, api.app.audit_last_repeats()).await;
         info!(%address, "stopped");
     }
 }

@@ -1,12 +1,13 @@
 //! Adds Apelora's tables to the database of a running Ironic, and removes them again.
 
-use apelora_maintenance::entry_types;
+use apelora_maintenance::{MIGRATION, entry_types};
 use futures_util::future::BoxFuture;
 use sea_query::{Expr, ExprTrait, Query};
 use time::PrimitiveDateTime;
 
 use crate::engine::{Conn, DbError, ErrorClass, Pools, Sql, clock, open, open_for_upgrade};
 use crate::schema::{self, MAINTENANCE_INDEX};
+use crate::table::user;
 use crate::{CellKind, ConnectError, Engine, Store, StoreConfig};
 
 /// The privileges that Apelora needs on Ironic's database.
@@ -86,8 +87,10 @@ impl Store {
                 .value("ironic_url", url)
                 .and_where(Expr::col("id").eq(1))
                 .take();
-            self.pools().writer(None).await?.execute(&update).await?;
-            Ok(())
+            let mut conn = self.pools().writer(None).await?;
+            conn.execute(&update).await?;
+            // From now on, Ironic is the only other service that sets flags and faults.
+            Ok(user::remember(&mut conn, MIGRATION, "Ironic").await?)
         })
     }
 

@@ -158,7 +158,12 @@ fn to_event(row: AuditRecord) -> Option<AuditEvent> {
         uuid: row.uuid.parse().ok()?,
         at: row.at,
         action: row.action.parse().ok()?,
-        actor: Authority { scope: row.scope.known(), user: row.user, project: row.project },
+        actor: Authority {
+            scope: row.scope.known(),
+            user: row.user,
+            name: row.user_name,
+            project: row.project,
+        },
         node_uuid: row.node_uuid?,
         node_name: row.node_name,
         summary: row.summary,

@@ -1,4 +1,4 @@
-//! Stores nodes, maintenance entries, history and audit in SQLite, PostgreSQL or MariaDB.
+//! Stores nodes, maintenance entries, history and audit in SQLite, PostgreSQL, MariaDB or MySQL.
 //!
 //! * [`Store::change_node`] changes a node. It locks the node, passes the row and its entries to a pure function, and
 //!   writes the result in the same transaction.
@@ -23,6 +23,7 @@ mod leader;
 mod messages;
 mod node_change;
 mod node_column;
+mod node_part;
 mod node_row;
 mod node_write;
 mod optional_columns;
@@ -56,6 +57,7 @@ pub use messages::{
 };
 pub use node_change::{ChangedNode, LockedRow, NodeChange};
 pub use node_column::{CellKind, NodeColumn, TextLimit, UnknownColumn};
+pub use node_part::NodePart;
 pub use node_row::{Cell, NodeKey, NodePatch, NodeRow};
 pub use query::{AuditQuery, Direction, EntryQuery, HistoryColumn, HistoryQuery, NodeFilter, NodeQuery};
 pub use query_result::{AuditRecord, EntryCount, EntryNode, EntryWithNode, HistoryRecord};

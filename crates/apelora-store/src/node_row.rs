@@ -26,6 +26,17 @@ pub enum Cell {
 }
 
 impl Cell {
+    /// Returns the value as JSON. A time is null.
+    pub(crate) fn to_json(&self) -> serde_json::Value {
+        match self {
+            Self::Int(number) => (*number).into(),
+            Self::Bool(truth) => (*truth).into(),
+            Self::Text(text) => text.as_str().into(),
+            Self::Json(text) => serde_json::from_str(text).unwrap_or_default(),
+            Self::Null | Self::Time(_) => serde_json::Value::Null,
+        }
+    }
+
     /// Whether the value is null.
     pub fn is_null(&self) -> bool {
         matches!(self, Self::Null)
@@ -203,6 +214,11 @@ impl NodeRow {
             Cell::Json(text) => Some(text),
             _ => None,
         }
+    }
+
+    /// Returns the row as a JSON object, with the columns' names as keys. Times are null.
+    pub fn to_json(&self) -> serde_json::Value {
+        self.columns().iter().map(|column| (NodeColumn::name(*column), self.get(*column).to_json())).collect()
     }
 
     /// Returns the columns that the maintenance planner needs.

@@ -140,7 +140,7 @@ pub struct EntryQuery {
     pub entry_type: Option<String>,
     /// Only entries with this reference.
     pub reference: Option<String>,
-    /// Only entries that this user asserted.
+    /// Only entries whose author has this id or name.
     pub author: Option<String>,
     /// The uuid of the last entry on the previous page.
     pub marker: Option<String>,

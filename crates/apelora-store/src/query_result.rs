@@ -24,6 +24,8 @@ pub struct HistoryRecord {
     pub event: Option<String>,
     /// The acting user; at most 64 characters.
     pub user: Option<String>,
+    /// That user's name, if `user` is an id and the name is known.
+    pub user_name: Option<String>,
     /// The user's project; at most 80 characters.
     pub project: Option<String>,
     /// The node's provision state.
@@ -47,6 +49,8 @@ pub struct AuditRecord {
     pub at: PrimitiveDateTime,
     /// The acting user.
     pub user: String,
+    /// That user's name, if `user` is an id and the name is known.
+    pub user_name: Option<String>,
     /// The user's project; empty if there is none.
     pub project: String,
     /// The scope of the user's authority; empty if there is none.

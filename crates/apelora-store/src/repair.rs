@@ -73,7 +73,7 @@ pub(crate) async fn next_batch(conn: &mut Conn, after: i64) -> Result<Vec<i64>, 
 
 /// Returns the query plan of [`next_batch`].
 pub(crate) async fn explain(conn: &mut Conn) -> Result<String, DbError> {
-    let query = select_contradictions(conn.engine(), 0);
+    let query = select_contradictions(conn, 0);
     crate::table::explain(conn, query).await
 }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use apelora_fencing::write::RecordOutcome;
-use apelora_maintenance::{Authority, LockedNode, MaintenanceAction, Plan, Stamp};
+use apelora_maintenance::{AuditEvent, Authority, LockedNode, MaintenanceAction, Plan, Stamp};
 use futures_util::future::BoxFuture;
 
 use crate::backfill::UpdatePin;
@@ -19,7 +19,7 @@ use crate::optional_columns::AbsentColumns;
 use crate::repair::{self, RepairCounts};
 use crate::retry::{RetryCounters, RetryLimits, RetryableWrite, WriteError, transact};
 use crate::schema::{self, AdoptedTables};
-use crate::table::{audit, audit_by_time, change_feed, fleet_entries, history, node, window};
+use crate::table::{audit, audit_by_time, change_feed, fleet_entries, history, node, user, window};
 use crate::{
     AuditQuery, AuditRecord, BackfillProgress, BackfillReport, Cell, CellKind, ChangeError, ChangedNode,
     ConnectError, Contradictions, Engine, EntryCount, EntryQuery, EntryWithNode, HistoryQuery, HistoryRecord,
@@ -212,7 +212,11 @@ impl Store {
         let StoreInner { pools, counters, flags_raised, version, .. } = &*self.inner;
         let (connections, idle) = pools.usage();
         StoreHealth {
-            engine: if pools.is_mysql() { format!("MySQL {version}") } else { format!("{} {version}", pools.engine()) },
+            engine: if pools.is_mysql() {
+                format!("MySQL {version}")
+            } else {
+                format!("{} {version}", pools.engine())
+            },
             connections,
             idle,
             retries: counters.retries(),
@@ -377,6 +381,16 @@ impl Store {
         })
     }
 
+    /// Counts the nodes that have an entry, and the planned windows.
+    pub fn count_held_nodes_and_plans(&self) -> BoxFuture<'_, Result<(u64, u64), StoreError>> {
+        Box::pin(async move { Ok(fleet_entries::count_nodes_and_plans(&mut self.reader().await?).await?) })
+    }
+
+    /// Returns the ids of the users called `name`.
+    pub fn users_named<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<String>, StoreError>> {
+        Box::pin(async move { Ok(user::ids_named(&mut self.reader().await?, name).await?) })
+    }
+
     /// Reads a page of the audit trail.
     pub fn audit<'a>(&'a self, query: &'a AuditQuery) -> BoxFuture<'a, Result<Vec<AuditRecord>, StoreError>> {
         Box::pin(async move { Ok(audit::list(&mut self.reader().await?, query).await?) })
@@ -512,7 +526,7 @@ impl Store {
         reason: &'a str,
     ) -> BoxFuture<'a, Result<(), StoreError>> {
         Box::pin(async move {
-            let actor = Authority { scope: None, user: user.to_owned(), project: String::new() };
+            let actor = Authority { scope: None, user: user.to_owned(), name: None, project: String::new() };
             let row = audit::NewAuditRow {
                 outcome: RecordOutcome::Refused,
                 summary: format!(
@@ -531,6 +545,14 @@ impl Store {
         })
     }
 
+    /// Writes audit rows that belong to no change, such as those of refused requests.
+    pub fn add_audit_rows<'a>(&'a self, rows: &'a [AuditEvent]) -> BoxFuture<'a, Result<(), StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.inner.pools.writer(Some(self.inner.limits.statement)).await?;
+            Ok(audit::insert(&mut conn, rows).await?)
+        })
+    }
+
     /// Returns the sequence number of the newest row in the change feed. The number grows with every change.
     pub fn newest_change(&self) -> BoxFuture<'_, Result<Option<i64>, StoreError>> {
         Box::pin(async move { Ok(change_feed::newest(&mut self.reader().await?).await?) })
@@ -540,6 +562,12 @@ impl Store {
     #[doc(hidden)]
     pub fn shift_clock(&self, duration: Duration) {
         self.inner.clock_offset.fetch_add(micros(duration), Ordering::SeqCst);
+    }
+
+    /// Whether the database has this one of Ironic's tables that refer to a node.
+    pub(crate) fn has_ironic_table(&self, table: &str) -> bool {
+        let AdoptedTables { children, allocations } = &self.inner.adopted;
+        children.contains(&table) || (table == "allocations" && *allocations)
     }
 
     pub(crate) fn clock_offset(&self) -> i64 {

@@ -1,6 +1,7 @@
 //! Starts and ends the scheduled windows that are due.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
 use apelora_maintenance::{
     AuditEvent, Authority, CONDUCTOR, LockedNode, Operation, Stamp, miss_window_of_deleted_node, plan,
@@ -11,13 +12,22 @@ use crate::engine::{Conn, DbError, ErrorClass, clock};
 use crate::messages::hold_events;
 use crate::node_write::apply_plan;
 use crate::retry::{Abort, RetryableWrite};
-use crate::table::{audit, entry, node, window};
-use crate::{NodeRow, Store, StoreError};
+use crate::table::{audit, entry, fleet_entries, node, window};
+use crate::{EntryWithNode, NodeRow, Store, StoreError};
 
 /// Maximum number of nodes in one transaction.
 const BATCH_SIZE: usize = 100;
 
 impl Store {
+    /// Reads the running windows that end within `time`, on the database's clock.
+    pub fn ending_windows(&self, time: Duration) -> BoxFuture<'_, Result<Vec<EntryWithNode>, StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.reader().await?;
+            let latest = clock::read(&mut conn, self.clock_offset()).await?.after(time).utc_seconds();
+            Ok(fleet_entries::ending_windows(&mut conn, latest).await?)
+        })
+    }
+
     /// Starts and ends the windows that are due, and calls `on_change` with each committed audit row.
     ///
     /// A window is due when both the database's clock and the time in the stamp have reached it, so one clock
@@ -104,6 +114,8 @@ impl RetryableWrite for AdvanceBatch {
                 if window::delete(tx, orphan.window.uuid).await? == 1 {
                     let missed = miss_window_of_deleted_node(&orphan.node, &orphan.window, stamp);
                     audit::insert(tx, &missed).await?;
+                    let told: Vec<_> = missed.iter().flat_map(AuditEvent::hold_events).collect();
+                    hold_events::insert_events(tx, &told).await?;
                     events.extend(missed);
                 }
             }

@@ -11,6 +11,7 @@ mod facts;
 mod failures;
 mod findings;
 mod headline;
+mod holds;
 mod hosts;
 mod instances;
 mod notes;
@@ -24,6 +25,7 @@ use apelora_api::{Activity, Instances, Level, OpenEnum, PlacedInstance, ServerSt
 use apelora_fencing::ProofKind;
 
 pub use facts::{CurrentPass, Facts, LeaderView, Server};
+pub use holds::verdict_on_holds;
 
 use crate::findings::finding;
 use crate::instances::Placed;
@@ -63,7 +65,7 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
         }
     };
     findings.extend(hosts::about_configuration(facts));
-    findings.extend(notes::about_messages(facts));
+    findings.extend(notes::about_messages(facts, "this verdict changes"));
     findings.sort_by_key(|finding| (std::cmp::Reverse(finding.level.known()), !finding.needs_person));
     let servers: Vec<_> = facts
         .members()
@@ -82,6 +84,7 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
         findings,
         instances: placed.len(),
         down: placed.iter().filter(|instance| instance.is_down()).map(Placed::label).collect(),
+        holds: None,
     };
     status.headline = headline.unwrap_or_else(|| headline::compose(facts, &placed, &status));
     if let Some(danger) = double_runs::headline(facts) {

@@ -39,10 +39,9 @@ pub(crate) fn about_cluster(
         .collect()
 }
 
-pub(crate) fn about_messages(facts: &Facts<'_>) -> Option<Finding> {
+pub(crate) fn about_messages(facts: &Facts<'_>, occasion: &str) -> Option<Finding> {
     if !facts.has_targets {
-        let sentence =
-            "Apelora sends no message when this verdict changes, because it has no target.".to_owned();
+        let sentence = format!("Apelora sends no message when {occasion}, because it has no target.");
         let note = finding("no_message_target", Level::Protected, sentence);
         return Some(note.with_command("apelora notify add --help".to_owned()).into());
     }

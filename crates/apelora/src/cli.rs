@@ -36,9 +36,9 @@ pub(crate) use member::{
 };
 pub(crate) use network_lease::{NetworkLeaseArgs, NetworkLeaseCommand};
 pub(crate) use node::{
-    EntryFilterArgs, MaintenanceAddArgs, MaintenanceCommand, MaintenanceListArgs, MaintenanceRemoveArgs,
-    MaintenanceSetArgs, NodeArgs, NodeCommand, NodeCreateArgs, NodeDeleteArgs, NodeFieldArgs, NodeFilterArgs,
-    NodeListArgs, NodeSelectionArgs, NodeSetArgs,
+    EntryFilterArgs, MaintenanceAddArgs, MaintenanceCommand, MaintenanceListArgs, MaintenanceMoveArgs,
+    MaintenanceRemoveArgs, MaintenanceSetArgs, NodeArgs, NodeCommand, NodeCreateArgs, NodeDeleteArgs,
+    NodeFieldArgs, NodeFilterArgs, NodeListArgs, NodeSelectionArgs, NodeSetArgs,
 };
 pub(crate) use notify::{NotifyAddArgs, NotifyCommand};
 pub(crate) use parser::{public_command, try_parse};

@@ -1,10 +1,14 @@
 //! Parses times and durations as people type them.
 
-use apelora_maintenance::json::{parse_iso, parse_zoned};
+use apelora_maintenance::json::{format_short, parse_iso, parse_zoned};
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use time::{Duration, OffsetDateTime, PrimitiveDateTime};
+
+pub(crate) use self::period::Period;
+
+mod period;
 
 const FORMS: &str = "give a time such as 22:00, \"Sat 22:00\", \"tomorrow 06:00\" or \"2026-11-30 16:00\", a duration such as \
                      2h, or ISO 8601 such as 2026-11-30T16:00:00Z";
@@ -64,7 +68,7 @@ impl TimeContext {
             Some(self.now)
         } else if let Ok(duration) = parse_duration(duration) {
             base.checked_add(duration * sign)
-        } else if let Some(at) = parse_zoned(&text.replacen(' ', "T", 1).replace(' ', "")) {
+        } else if let Some(at) = parse_zoned(&as_iso(text)) {
             Some(at)
         } else {
             self.parse_wall_clock(direction, text, base)?
@@ -136,9 +140,12 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
 
 /// Formats a time of the API for a sentence. Any other text is returned as it is.
 pub(crate) fn short_utc(text: &str) -> String {
-    let Some(at) = parse_iso(text) else { return text.to_owned() };
-    let seconds = if at.second() == 0 { String::new() } else { format!(":{:02}", at.second()) };
-    format!("{} {:02}:{:02}{seconds} UTC", at.date(), at.hour(), at.minute())
+    parse_iso(text).map_or_else(|| text.to_owned(), format_short)
+}
+
+/// Turns `2026-11-30 16:00 +01:00` into ISO 8601.
+fn as_iso(text: &str) -> String {
+    text.replacen(' ', "T", 1).replace(' ', "")
 }
 
 /// Looks up `UTC`, or a zone such as `Europe/Berlin`. Abbreviations such as CST stand for several zones.

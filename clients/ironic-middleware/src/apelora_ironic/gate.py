@@ -11,12 +11,14 @@ import webob
 
 from apelora_ironic.apelora import Apelora, UnavailableError, without_versions
 from apelora_ironic.messages import failure, headers
-from apelora_ironic.routing import encode
+from apelora_ironic.routing import encode, may_need_flag, operations_of
 
 LOG = logging.getLogger(__name__)
 
 # Marks an error as Apelora's decision about the client's request. Any other error says nothing about the node.
 REFUSED = "Apelora-Gate"
+# Names the state that a request asks for, which Apelora puts into the audit trail if it refuses.
+TARGET = "Apelora-Target"
 # The first version of Ironic's API that shows parents and children.
 FAMILY_VERSION = "1.83"
 FIELDS = "fields=uuid,maintenance,parent_node,driver_info"
@@ -38,9 +40,10 @@ class Gate:
         self.apelora = apelora
         self.ironic = ironic
 
-    def check(self, node: str, action: str) -> None:
-        """Check that no entry of the node or of its relatives forbids `action`."""
-        answer = self.decide("GET", node, f"gate-check?action={action}")
+    def check(self, node: str, action: str, target: str = "") -> None:
+        """Check that no entry of the node or of its relatives forbids `action`, which asks for the state `target`."""
+        path = f"/apelora/v1/nodes/{encode(node)}/gate-check?action={action}"
+        answer = self.ask("GET", path, {TARGET: target})
         status = answer.status_code if answer else None
         if status == 204:
             return
@@ -52,6 +55,24 @@ class Gate:
                 self.check_release(uuid)
             except (RefusedError, UnavailableError):
                 raise undecided(answer) from None
+
+    def check_change(self, change: str, ident: str, body: bytes = b"") -> None:
+        """Check that a request needs no flag that only typed holds have set. `body` is its JSON Patch."""
+        patch = operations_of(body)
+        if not may_need_flag(change, patch):
+            return
+        path = f"/apelora/v1/change-checks/{change}/{encode(ident)}"
+        answer = self.ask("POST", path, {"Content-Type": "application/json"}, body)
+        # An older server has no such check.
+        if answer and answer.status_code in (204, 404):
+            return
+        nodes = [operation.get("value") for operation in patch if operation.get("path") == "/node_uuid"]
+        if change in ("update_node", "delete_node_allocation", "boot_into_iso"):
+            nodes = [ident]
+        elif not any(nodes):
+            nodes = [self.read(self.request.path_info, "", "node_uuid")["node_uuid"]]
+        if any(self.node(str(node))["maintenance"] for node in nodes if node):
+            raise undecided(answer)
 
     def delete(self, node: str) -> webob.Response | None:
         """Delete a node through Ironic, with Apelora recording its entries. None if it has none to record."""
@@ -83,9 +104,14 @@ class Gate:
 
     def decide(self, method: str, node: str, question: str) -> webob.Response | None:
         """Send Apelora a question about a node. None if it does not answer."""
-        path = f"/apelora/v1/nodes/{encode(node)}/{question}"
+        return self.ask(method, f"/apelora/v1/nodes/{encode(node)}/{question}", {})
+
+    def ask(self, method: str, path: str, more: dict[str, str], body: bytes = b"") -> webob.Response | None:
+        """Send Apelora a question, with `more` headers. None if it does not answer."""
         try:
-            answer = self.apelora.ask(method, path, self.own_headers(), seconds=self.apelora.DECISION_SECONDS)
+            answer = self.apelora.ask(
+                method, path, self.own_headers() | more, body, seconds=self.apelora.DECISION_SECONDS
+            )
         except UnavailableError as error:
             LOG.warning("Apelora does not answer %s %s: %s", method, path, error)
             return None

@@ -24,6 +24,7 @@ from apelora_ironic.routing import (
     is_malformed,
     route,
     split,
+    target_of,
 )
 
 LOG = logging.getLogger(__name__)
@@ -37,6 +38,9 @@ OPTIONS = [
     ),
     cfg.StrOpt("cafile", help="PEM file with the certificates to trust for `url`, instead of the system's."),
 ]
+
+# A body of up to this many bytes is read before Apelora is asked, so that a refusal can name the target.
+SMALL_BODY = 4096
 
 AWAY = "Apelora, which manages node maintenance, did not answer. Read the node before you try again."
 
@@ -92,7 +96,13 @@ class Middleware:
         if body is None:
             return failure(413, "Request body is too large. Please contact the service administrator.")
         if target.route is Route.NODE:
-            return self.patch(request, body)
+            return self.patch(request, body, target.node)
+        if target.route is Route.CHANGE:
+            if request.method == "PATCH":
+                # Ironic must read the same text as Apelora, whatever charset the client named.
+                request.environ["CONTENT_TYPE"] = "application/json"
+            self.gate(request).check_change(target.action, target.node, body if request.method == "PATCH" else b"")
+            return None
         return self.maintenance(request, target, body)
 
     def gate(self, request: webob.Request) -> Gate:
@@ -101,18 +111,29 @@ class Middleware:
 
     def gated(self, request: webob.Request, target: Destination) -> webob.Response | None:
         """Let Ironic have a request that can start or reset a server, unless an entry forbids it."""
+        is_small = "HTTP_TRANSFER_ENCODING" not in request.environ and (request.content_length or 0) <= SMALL_BODY
+        body = (read_body(request) if is_small else None) or b""
+        if is_small and self.passes_as_abort(request, target, body):
+            return None
         try:
-            self.gate(request).check(target.node, target.action)
+            if "boot_into_iso" in urllib.parse.unquote(request.path_qs) or b"boot_into_iso" in body:
+                self.gate(request).check_change("boot_into_iso", target.node)
+            self.gate(request).check(target.node, target.action, target_of(request.query_string, body))
         except RefusedError as refusal:
             # The body is read in any case, because some clients see no answer until they have sent all of it.
-            body = read_body(request)
-            if not (target.may_abort and body is not None and is_abort(request.query_string, body)):
+            if is_small or not self.passes_as_abort(request, target, read_body(request)):
                 return refusal.response
-            # Ironic gets the plugin's own body, so it cannot read another target in it.
-            request.query_string = ""
-            request.environ["CONTENT_TYPE"] = "application/json"
-            request.body = json.dumps(ABORT).encode()
         return None
+
+    def passes_as_abort(self, request: webob.Request, target: Destination, body: bytes | None) -> bool:
+        """Whether the request only aborts provisioning. If so, it is made ready for Ironic."""
+        if not (target.may_abort and body is not None and is_abort(request.query_string, body)):
+            return False
+        # Ironic gets the plugin's own body, so it cannot read another target in it.
+        request.query_string = ""
+        request.environ["CONTENT_TYPE"] = "application/json"
+        request.body = json.dumps(ABORT).encode()
+        return True
 
     def maintenance(self, request: webob.Request, target: Destination | str, body: bytes) -> webob.Response | None:
         """Pass a request to Apelora. If it cannot handle it, Ironic sets the flag, or clears one that is not set.
@@ -169,14 +190,18 @@ class Middleware:
             node = found.json["uuid"]
         return self.gate(request).delete(node)
 
-    def patch(self, request: webob.Request, body: bytes) -> webob.Response | None:
-        """Change the maintenance flag through Apelora, and the other fields through Ironic."""
+    def patch(self, request: webob.Request, body: bytes, ident: str = "") -> webob.Response | None:
+        """Change the maintenance flag through Apelora, and the other fields through Ironic.
+
+        Without `ident`, the node is the last segment of the path.
+        """
         # Ironic must read the same text as `split`, whatever charset the client named.
         request.environ["CONTENT_TYPE"] = "application/json"
         try:
             flag, others = split(body)
         except InvalidFlagError:
             return failure(400, "The operations on /maintenance must be add or replace, with the value true or false.")
+        self.gate(request).check_change("update_node", ident or request.path_info.rstrip("/").rpartition("/")[2], body)
         if flag is None:
             return None
         found = self.node(request)

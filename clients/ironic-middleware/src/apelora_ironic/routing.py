@@ -18,6 +18,15 @@ SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 # Ironic takes any other method as the name of a handler, such as `POWER`.
 METHODS = (*SAFE_METHODS, "POST", "PUT", "PATCH", "DELETE")
 ABORT = {"target": "abort"}
+# The requests for parts of a node that Ironic may allow only in maintenance, by method and collection.
+CHANGES = {
+    ("PATCH", "ports"): "update_port",
+    ("DELETE", "ports"): "delete_port",
+    ("PATCH", "portgroups"): "update_portgroup",
+    ("DELETE", "allocations"): "delete_allocation",
+}
+# The fields of a port that Ironic guards.
+PORT_FIELDS = ("address", "local_link_connection", "physical_network", "portgroup_uuid", "pxe_enabled")
 TRUE = ("1", "t", "true", "on", "y", "yes")
 FALSE = ("0", "f", "false", "off", "n", "no")
 
@@ -33,6 +42,8 @@ class Route(enum.Enum):
     """Ironic, if no power lock or legal hold forbids the request."""
     UNKNOWN = enum.auto()
     """None. Ironic could read the path as maintenance or as a node, but no client uses such paths."""
+    CHANGE = enum.auto()
+    """Ironic, unless only a typed hold would permit the request."""
 
 
 class Destination(tuple[Route, str]):
@@ -40,11 +51,11 @@ class Destination(tuple[Route, str]):
 
     route: Route
     node: str
-    """The node's name or UUID, if the request names one and is not just passed to Ironic."""
+    """The name or UUID of the node, or for `CHANGE` of its part. Empty if the request is just passed to Ironic."""
     path: str
     """The encoded path at Apelora."""
     action: str
-    """What the gate is asked: `power` or `provision`."""
+    """What the gate is asked: `power` or `provision`, or for `CHANGE` a word such as `delete_port`."""
     may_abort: bool
     """Whether it is the request that aborts provisioning if its arguments say so."""
 
@@ -95,17 +106,31 @@ def _route(method: str, path: str) -> Destination:
         behind = named[named.index("nodes") + 1 :]
         if any(part in MAINTENANCE for part in behind[:2]) or method not in METHODS:
             return Destination(Route.UNKNOWN)
-        if behind:
-            behind[-1] = behind[-1].removesuffix(".json")
-        if any(part in SWITCHING for part in behind):
-            return _route_switching(method, behind, is_plain=all(parts) and parts[0] == "nodes")
-        # Ironic takes a boolean behind the node as the argument `reset_interfaces`.
-        if method == "PATCH" and len(behind) == 2 and behind[1].strip().lower() in TRUE + FALSE:
-            return Destination(Route.UNKNOWN)
+        if destination := _route_below_node(method, behind, is_plain=all(parts) and parts[0] == "nodes"):
+            return destination
+    is_plain = len(parts) == len(named) == 2 and all(parts)
     if method in ("DELETE", "PATCH") and (named == ["nodes.json"] or (named[:1] == ["nodes"] and len(named) <= 2)):
-        is_plain = len(parts) == 2 and parts[0] == "nodes" and all(parts)
         return Destination(Route.NODE, parts[1]) if is_plain else Destination(Route.UNKNOWN)
+    if change := CHANGES.get((method, named[0].removesuffix(".json") if named else "")):
+        # Otherwise Ironic could take the resource from the query or the body.
+        return Destination(Route.CHANGE, parts[1], action=change) if is_plain else Destination(Route.UNKNOWN)
     return Destination(Route.IRONIC)
+
+
+def _route_below_node(method: str, behind: list[str], *, is_plain: bool) -> Destination | None:
+    """Route a request by the segments behind `nodes`. None if they mean nothing special."""
+    behind = [*behind[:-1], *(last.removesuffix(".json") for last in behind[-1:])]
+    if any(part in SWITCHING for part in behind):
+        return _route_switching(method, behind, is_plain=is_plain)
+    # Below `allocation`, Ironic ignores the node and takes any allocation from the path.
+    if method == "DELETE" and behind[1:2] in (["allocation"], ["allocation.json"]):
+        if is_plain and len(behind) == 2:
+            return Destination(Route.CHANGE, behind[0], action="delete_node_allocation")
+        return Destination(Route.UNKNOWN)
+    # Ironic takes a boolean behind the node as the argument `reset_interfaces`.
+    if method == "PATCH" and len(behind) == 2 and behind[1].strip().lower() in TRUE + FALSE:
+        return Destination(Route.UNKNOWN)
+    return None
 
 
 def _route_switching(method: str, behind: list[str], *, is_plain: bool) -> Destination:
@@ -139,6 +164,37 @@ def is_abort(query: str, body: bytes) -> bool:
     except (ValueError, RecursionError):
         return False
     return (query, arguments) in (("", ABORT), ("target=abort", {}))
+
+
+def target_of(query: str, body: bytes) -> str:
+    """Return the state that a request asks for in its query or its body. Empty if it names none in plain words."""
+    try:
+        target = dict(urllib.parse.parse_qsl(query)).get("target") or json.loads(body.decode())["target"]
+    except (ValueError, RecursionError, LookupError, TypeError):
+        return ""
+    return target if isinstance(target, str) and target.isascii() and target.isprintable() else ""
+
+
+def operations_of(body: bytes) -> list[dict[str, Any]]:
+    """Return the operations of a JSON Patch. Ironic itself rejects any other body."""
+    try:
+        patch = json.loads(body.decode())
+    except (ValueError, RecursionError):
+        return []
+    return [operation for operation in patch if isinstance(operation, dict)] if isinstance(patch, list) else []
+
+
+def may_need_flag(change: str, patch: list[dict[str, Any]]) -> bool:
+    """Whether Ironic may allow a request only in maintenance. If not, Apelora is not asked."""
+
+    def is_guarded(operation: dict[str, Any]) -> bool:
+        field = f"{operation.get('path')}/".split("/")[1]
+        if change == "update_node":
+            is_removal = operation.get("op") == "remove" or operation.get("value") is None
+            return field.endswith("_interface") or (field == "instance_uuid" and is_removal)
+        return field in (PORT_FIELDS if change == "update_port" else ("node_uuid",))
+
+    return not change.startswith("update_") or any(map(is_guarded, patch))
 
 
 def encode(segment: str) -> str:

@@ -14,6 +14,9 @@ use crate::{
 impl Draft<'_> {
     pub(super) fn add(&mut self, new: &NewEntry) -> Result<Outcome, Denial> {
         let requested = self.requested_entry(new)?;
+        if let Some(uuid) = new.moves {
+            return self.move_window(uuid, &requested, new);
+        }
         if requested.is_window() {
             return self.add_window(requested, new);
         }
@@ -112,6 +115,7 @@ fn check_times(new: &NewEntry) -> Result<(), Denial> {
             Err(FieldProblem::WindowTimesInExtra.into())
         }
         SCHEDULED_WINDOW => Ok(()),
+        _ if new.moves.is_some() => Err(FieldProblem::MoveWithoutWindow.into()),
         _ if new.from.is_some() => Err(FieldProblem::StartWithoutWindow.into()),
         LEGAL_HOLD if new.until.is_some() || extra.contains_key(UNTIL_KEY) => {
             Err(FieldProblem::LegalHoldWithEnd.into())

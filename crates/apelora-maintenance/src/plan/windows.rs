@@ -17,10 +17,7 @@ impl Draft<'_> {
     /// Plans or starts a window, or amends the caller's own window that it overlaps.
     pub(super) fn add_window(&mut self, requested: Entry, new: &NewEntry) -> Result<Outcome, Denial> {
         let now = self.stamp.at;
-        check_order(new.from, new.until)?;
-        if let Some(until) = new.until.filter(|until| *until <= now) {
-            return Err(FieldProblem::WindowIsOver { until, now }.into());
-        }
+        check_period(new, now)?;
         let from = new.from.map_or(now, |from| from.max(now));
         let overlapped = self.overlapping(&requested, from, new.until).next().cloned();
         let means_active = overlapped.as_ref().is_some_and(|window| self.entries.contains(window));
@@ -46,6 +43,35 @@ impl Draft<'_> {
         Ok(Outcome::Planned(window))
     }
 
+    /// Gives the caller's window `uuid` other times. It keeps its id, its reference and its age.
+    pub(super) fn move_window(
+        &mut self,
+        uuid: Uuid,
+        requested: &Entry,
+        new: &NewEntry,
+    ) -> Result<Outcome, Denial> {
+        let mut all = self.entries.iter().chain(&self.planned);
+        let window =
+            all.find(|entry| entry.uuid == uuid && entry.is_window()).ok_or(Denial::NoSuchEntry(uuid))?;
+        if window.asserted_by != self.actor.user || self.actor.check_floor(window).is_err() {
+            return Err(Denial::WindowOfAnother(uuid));
+        }
+        let window = window.clone();
+        let length = window.planned_end().zip(window.planned_start()).map(|(end, start)| end - start);
+        let is_planned = self.planned.contains(&window);
+        if !is_planned
+            && new.until.is_none()
+            && new.from.is_some_and(|from| Some(from) != window.planned_start())
+        {
+            return Err(FieldProblem::WindowHasStarted(uuid).into());
+        }
+        let start = new.from.filter(|_| is_planned).map(|from| from.max(self.stamp.at));
+        let until = new.until.or_else(|| start?.checked_add(length?));
+        let new = NewEntry { until, ..new.clone() };
+        check_period(&new, self.stamp.at)?;
+        self.amend_window(&window, requested, &new)
+    }
+
     fn amend_window(
         &mut self,
         existing: &Entry,
@@ -63,7 +89,8 @@ impl Draft<'_> {
         let (from, until) = (amended.planned_start(), amended.planned_end());
         check_order(from, until)?;
         let has_new_times = (from, until) != (existing.planned_start(), existing.planned_end());
-        if has_new_times && amended.reason != existing.reason && !existing.has_reference() {
+        let is_named = existing.has_reference() || new.moves.is_some();
+        if has_new_times && amended.reason != existing.reason && !is_named {
             return Err(FieldProblem::OverlapsOtherWork(existing.uuid).into());
         }
         let from = from.map_or(now, |from| from.max(now));
@@ -137,6 +164,14 @@ pub fn miss_window_of_deleted_node(node: &NodeFacts, window: &Entry, stamp: &Sta
     let mut recorder = Recorder::new(node, &stamp);
     recorder.missed(&Authority::service(CONDUCTOR), window, MissedBecause::NodeDeleted);
     recorder.audit
+}
+
+/// Checks that the requested times are in order, and not over.
+fn check_period(new: &NewEntry, now: PrimitiveDateTime) -> Result<(), FieldProblem> {
+    check_order(new.from, new.until)?;
+    new.until
+        .filter(|until| *until <= now)
+        .map_or(Ok(()), |until| Err(FieldProblem::WindowIsOver { until, now }))
 }
 
 fn check_order(

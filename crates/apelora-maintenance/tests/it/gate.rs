@@ -2,7 +2,8 @@
 
 use apelora_maintenance::gate::{self, Action, Relation};
 use apelora_maintenance::{
-    AuditEvent, Authority, MaintenanceAction, NewEntry, Operation, Scope, deletion, plan, shutdown_lock,
+    AuditEvent, Authority, HoldChange, MaintenanceAction, NewEntry, Operation, Scope, deletion, plan,
+    shutdown_lock,
 };
 
 use crate::support::{Node, add, authority, lessee, operator, set};
@@ -94,9 +95,9 @@ fn a_deletion_is_recorded_once_with_all_entries_that_ended() {
     let deleted = deletion::completed(&[late, request.clone()], false).unwrap();
     assert_eq!(deleted.action, MaintenanceAction::NodeDeleted);
     assert_ne!(deleted.uuid, request.uuid);
-    let ended: Vec<_> =
-        deleted.hold_events().into_iter().map(|e| (e.released, e.entry_type, e.user)).collect();
-    let by_colleague = |entry_type: &str| (true, entry_type.to_owned(), "op-2".to_owned());
+    let ended: Vec<_> = deleted.hold_events().into_iter().map(|e| (e.change, e.entry_type, e.user)).collect();
+    let by_colleague =
+        |entry_type: &str| (HoldChange::Entry { released: true }, entry_type.to_owned(), "op-2".to_owned());
     assert_eq!(ended, [by_colleague("hardware_failure"), by_colleague("operator_hold")]);
     assert_eq!(deletion::completed(&[deleted, request], true), None);
 }

@@ -5,6 +5,7 @@
 
 mod denials;
 mod faults;
+mod flag_permission;
 mod gate;
 mod locks;
 mod properties;

@@ -74,7 +74,7 @@ fn operation() -> impl Strategy<Value = Op> {
             let is_window = t == entry_types::SCHEDULED_WINDOW;
             let (from, until) = (from.filter(|_| is_window), until.filter(|_| t != entry_types::LEGAL_HOLD));
             let extra = Some("{}".to_owned());
-            Op::Fixed(Operation::Add(NewEntry { entry_type: t.to_owned(), reason, extra, reference, from, until }))
+            Op::Fixed(Operation::Add(NewEntry { entry_type: t.to_owned(), reason, extra, reference, from, until, moves: None }))
         }),
         3 => Just(Op::Fixed(Operation::AdvanceWindows)),
         5 => (0..8usize, reason()).prop_map(|(n, note)| Op::ReleaseNth(n, note)),
@@ -268,6 +268,7 @@ fn assert_valid_denial(before: &LockedNode, denial: &Denial, actor: &Authority, 
         Denial::Duplicate { existing } => {
             assert!(before.entries.contains(existing) || before.planned.contains(existing));
         }
+        Denial::WindowOfAnother(_) => unreachable!("no step moves a window"),
         Denial::NoAuthority => assert_eq!(actor.scope, None),
         Denial::SystemOnly(name) => {
             assert!(entry_types::find(name).unwrap().system_only && actor.scope != Some(Scope::System));

@@ -133,7 +133,7 @@ pub fn lessee() -> Authority {
 }
 
 pub fn authority(scope: Option<Scope>, user: &str, project: &str) -> Authority {
-    Authority { scope, user: user.into(), project: project.into() }
+    Authority { scope, user: user.into(), name: None, project: project.into() }
 }
 
 pub fn add(entry_type: &str) -> Operation {

@@ -1,8 +1,8 @@
 //! Tests scheduled windows. Times are hours after the test node's first midnight.
 
 use apelora_maintenance::{
-    Authority, CONDUCTOR, Denial, FieldProblem, MaintenanceAction, NewEntry, Operation, Outcome, PLANNED_MAX,
-    Plan, Scope,
+    Authority, CONDUCTOR, Denial, FieldProblem, HoldChange, MaintenanceAction, NewEntry, Operation, Outcome,
+    PLANNED_MAX, Plan, Scope, WindowChange,
 };
 use time::macros::datetime;
 use time::{Duration, PrimitiveDateTime};
@@ -201,4 +201,55 @@ fn a_tenant_cannot_use_up_the_operators_windows() {
     let next = window(limit + 1, limit + 2);
     assert_eq!(node.change(&next, &lessee()).unwrap_err(), FieldProblem::TooManyWindows.into());
     node.change(&next, &operator()).unwrap();
+}
+
+fn moved(node: &Node, from: Option<i64>, until: Option<i64>) -> Operation {
+    let window = node.locked.planned.first().or(node.locked.entries.first()).unwrap();
+    Operation::Add(NewEntry { moves: Some(window.uuid), ..request(from, until) })
+}
+
+#[test]
+fn a_moved_window_keeps_its_id_its_reason_and_its_length() {
+    let mut node = Node::new();
+    let planned = node.change(&window(22, 26), &operator()).unwrap();
+    let before = node.locked.planned[0].clone();
+    let plan = node.change(&moved(&node, Some(190), None), &operator()).unwrap();
+    let [window] = &node.locked.planned[..] else { panic!("{:?}", node.locked) };
+    assert_eq!((window.uuid, &window.reason), (before.uuid, &before.reason));
+    assert_eq!((window.planned_start(), window.planned_end()), (Some(hour(190)), Some(hour(194))));
+    let told = [planned, plan]
+        .map(|plan| plan.hold_events().remove(0))
+        .map(|event| (event.change, event.times.unwrap()));
+    let event = |window, times: &str| (HoldChange::Window { window }, times.to_owned());
+    assert_eq!(
+        told,
+        [
+            event(WindowChange::Planned, "from 2026-06-10 22:00 UTC until 2026-06-11 02:00 UTC"),
+            event(WindowChange::Moved, "from 2026-06-17 22:00 UTC until 2026-06-18 02:00 UTC")
+        ]
+    );
+    assert!(advance(&mut node, hour(23)).audit().is_empty());
+    advance(&mut node, hour(190));
+    assert_eq!(node.types(), ["scheduled_window"]);
+}
+
+#[test]
+fn a_move_is_refused_for_another_person_a_started_window_and_an_overlap() {
+    let mut node = Node::new();
+    node.change(&window(1, 3), &operator()).unwrap();
+    node.change(&window(10, 12), &operator()).unwrap();
+    let uuid = node.locked.planned[0].uuid;
+    let colleague = authority(Some(Scope::System), "op-2", "");
+    let mut refusal = |from, until, actor| node.change(&moved(&node, from, until), &actor).unwrap_err();
+    assert_eq!(refusal(Some(5), None, colleague), Denial::WindowOfAnother(uuid));
+    assert!(matches!(refusal(Some(9), None, operator()), Denial::Duplicate { .. }));
+    advance(&mut node, hour(1));
+    let start = |from, until| Operation::Add(NewEntry { moves: Some(uuid), ..request(from, until) });
+    assert_eq!(
+        node.change(&start(Some(5), None), &operator()).unwrap_err(),
+        FieldProblem::WindowHasStarted(uuid).into()
+    );
+    assert!(node.change(&start(Some(0), None), &operator()).is_err());
+    node.change(&start(None, Some(6)), &operator()).unwrap();
+    assert_eq!(node.locked.entries[0].planned_end(), Some(hour(6)));
 }

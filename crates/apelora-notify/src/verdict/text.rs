@@ -44,6 +44,7 @@ pub(super) fn describe(
         None => "All clear",
         Some(Urgency::Passing) if status.level() == Level::Unknown => "No verdict for now",
         Some(Urgency::Passing) => "At risk for now",
+        Some(Urgency::NeedsPerson) if !status.has_cluster() => STILL_TO_DO,
         Some(Urgency::NeedsPerson) => UNTIL_YOU_ACT,
         Some(Urgency::Handled) => "Handling a failure",
         Some(Urgency::Urgent) => "You are needed",
@@ -101,22 +102,26 @@ fn quoted_commands(line: &str) -> impl Iterator<Item = String> {
 }
 
 const UNTIL_YOU_ACT: &str = "At risk until you act";
+const STILL_TO_DO: &str = "Still to do";
 
 /// A first target is usually added while protection is not enabled yet, and that is no alarm.
 fn greeting_title(title: &str) -> String {
-    format!("Messages are set up. {}", title.replacen(UNTIL_YOU_ACT, "Still to do", 1))
+    format!("Messages are set up. {}", title.replacen(UNTIL_YOU_ACT, STILL_TO_DO, 1))
 }
 
 /// Turns the description of a verdict into the first message to a new target.
-pub(super) fn greeting(mut content: Content, is_current: bool, everything: bool) -> Content {
+pub(super) fn greeting(mut content: Content, status: &Status, is_current: bool, everything: bool) -> Content {
     content.topic = Topic::TargetAdded;
     if !is_current {
         content.lines.push("This was announced last. `apelora status` shows the present verdict.".to_owned());
         content.commands.push("apelora status".to_owned());
     }
     content.title = greeting_title(&content.title);
-    let scope =
-        if everything { "every change of the verdict and of the holds" } else { "what needs a person" };
+    let scope = match (everything, status.has_cluster()) {
+        (true, true) => "every change of the verdict and of the holds",
+        (true, false) => "every change of the holds",
+        (false, _) => "what needs a person",
+    };
     content.lines.insert(0, format!("From now on, Apelora reports here {scope}."));
     content
 }

@@ -34,6 +34,7 @@ pub(super) const MAINTENANCE: &[BuiltInRule<'static>] = &[
             ("GET", "/nodes/{node_ident}/maintenance/{entry_uuid}"),
             ("GET", "/apelora/v1/nodes/{node_ident}/release-check"),
             ("GET", "/apelora/v1/nodes/{node_ident}/gate-check"),
+            ("POST", "/apelora/v1/change-checks/{request}/{ident}"),
             ("POST", "/apelora/v1/nodes/{node_ident}/deletion-begin"),
             ("POST", "/apelora/v1/nodes/{node_ident}/deletion-end"),
         ],

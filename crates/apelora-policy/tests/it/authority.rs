@@ -66,6 +66,7 @@ fn contract_release_cases() {
         let caller = Authority {
             scope: rank.map(scope),
             user: "u".to_owned(),
+            name: None,
             project: creds.get_str("project_id").unwrap_or_default().to_owned(),
         };
         let entry = entry(&case["entry"]);
@@ -89,6 +90,7 @@ fn entry(values: &Value) -> Entry {
         reason: None,
         scope: values["scope"].as_str().unwrap().parse().unwrap(),
         asserted_by: "somebody".to_owned(),
+        asserted_by_name: None,
         asserted_by_project: values["asserted_by_project"].as_str().unwrap().to_owned(),
         asserted_at: datetime!(2026-01-01 0:00),
         extra: None,

@@ -42,7 +42,7 @@ impl EntrySelection {
             && (!self.overdue || entry.is_overdue(now))
             && is(&self.entry_type, &entry.entry_type)
             && is(&self.reference, &entry.reference)
-            && is(&self.author, &entry.asserted_by)
+            && self.author.as_deref().is_none_or(|user| entry.is_by(user))
             && self.before.is_none_or(|before| entry.asserted_at < before)
             && self.since.is_none_or(|since| entry.asserted_at >= since)
             && self.text.as_deref().is_none_or(has_text)

@@ -1,10 +1,11 @@
 //! Decides on the requests that the plugin and the gateway are about to pass to Ironic.
 
 use apelora_maintenance::gate::{self, Action};
-use apelora_maintenance::{MaintenanceAction, NodeFacts, deletion};
+use apelora_maintenance::{MaintenanceAction, NodeFacts, Operation, RefusedRequest, deletion};
 use apelora_store::{AuditQuery, Direction, NodeColumn, NodeKey, Store};
 use serde_json::Value;
 
+use super::maintenance::plan_operation;
 use super::nodes::plan_deletion;
 use super::{App, RequestContext, check_access, store_error};
 use crate::authorise::{self, RequiredRules};
@@ -13,18 +14,25 @@ use crate::error::ApiError;
 use crate::node_ident;
 
 impl App {
-    /// Checks that no entry of the node or of its relatives forbids `action`. It changes nothing.
+    /// Checks that no entry of the node or of its relatives forbids `action`.
+    ///
+    /// `target` is the state that the request asks for, if the door knows it.
     pub(crate) async fn check_gate(
         &self,
         cx: RequestContext<'_>,
         ident: &Ident,
         action: Action,
+        target: Option<&str>,
     ) -> Result<(), ApiError> {
         let row = self.node(cx, ident, cx.rule, &Store::FAMILY_COLUMNS).await?;
-        let actor = authorise::authority(cx.caller, &row.facts());
+        let node = row.facts();
+        let actor = authorise::authority(cx.caller, &node);
         let family = self.store.family(row).await.map_err(store_error)?;
-        gate::check(action, &actor, &family)
-            .map_err(|refusal| ApiError::forbidden(refusal.to_string()).by_gate())
+        gate::check(action, &actor, &family).map_err(|refusal| {
+            let holds = refusal.obstacles.iter().map(|obstacle| obstacle.entry);
+            let request = RefusedRequest::new(&actor, &node, action.into(), holds).with_target(target);
+            ApiError::forbidden(refusal.to_string()).by_gate().traced(request)
+        })
     }
 
     /// Checks that Ironic may delete a node, and writes its entries into the audit trail.
@@ -40,13 +48,19 @@ impl App {
         let key = NodeKey::Uuid(row.facts().uuid);
         let current = self.store.entries(&key).await.map_err(store_error)?;
         let current = current.ok_or_else(|| ApiError::node_not_found(&ident.text))?;
-        if !current.node.maintenance && current.entries.is_empty() {
+        let is_in_service = !current.node.maintenance && current.entries.is_empty();
+        if is_in_service && current.planned.is_empty() {
             return Ok(None);
         }
         // Otherwise everybody who sees the node could write rows about deleting it.
         let rules = RequiredRules::Either(authorise::NODE_DELETE, authorise::NODE_DELETE_OWN);
         rules.check(cx.caller, &current.node).map_err(ApiError::by_gate)?;
         let stamp = self.stamp();
+        if is_in_service {
+            // Ironic judges the node's state itself, and each window is audited when it is missed.
+            plan_operation(cx.caller, &Operation::DeleteNode, &current, &stamp).map_err(ApiError::by_gate)?;
+            return Ok(None);
+        }
         let plan = plan_deletion(cx.caller, &row, &current, &stamp).map_err(ApiError::by_gate)?;
         let request = deletion::requested(&plan).ok_or_else(ApiError::internal)?;
         self.store.request_deletion(&stamp, request).await.map_err(store_error)?;

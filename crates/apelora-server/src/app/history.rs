@@ -68,6 +68,7 @@ impl App {
 fn redact_record(mut record: HistoryRecord, reader: Option<apelora_maintenance::Scope>) -> RedactedRecord {
     if record.author_visible_from.is_some_and(|from| reader.is_none_or(|rank| rank < from)) {
         record.user = None;
+        record.user_name = None;
         record.project = None;
     }
     RedactedRecord(record)
@@ -94,6 +95,7 @@ mod tests {
             severity: None,
             event: Some("text".to_owned()),
             user: Some("somebody".to_owned()),
+            user_name: Some("anna".to_owned()),
             project: Some("p1".to_owned()),
             state: None,
             target_provision_state: None,
@@ -104,6 +106,7 @@ mod tests {
             let redacted = redact_record(record(from), reader);
             assert_eq!(redacted.record().event.as_deref(), Some("text"));
             assert_eq!(redacted.record().user.is_some(), redacted.record().project.is_some());
+            assert_eq!(redacted.record().user.is_some(), redacted.record().user_name.is_some());
             redacted.record().user.is_some()
         };
         for reader in Scope::ALL {

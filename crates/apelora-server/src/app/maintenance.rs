@@ -1,6 +1,8 @@
 //! Changes the maintenance flag and entries, and decides who may see and release them.
 
-use apelora_maintenance::{Authority, Entry, LockedNode, Operation, Plan, Scope, Stamp, entry_types, plan};
+use apelora_maintenance::{
+    Authority, Denial, Entry, LockedNode, Operation, Plan, RefusedRequest, Scope, Stamp, entry_types, plan,
+};
 use apelora_store::{ChangedNode, NodeColumn, NodeKey};
 use time::PrimitiveDateTime;
 use uuid::Uuid;
@@ -179,7 +181,7 @@ impl App {
         self.read_entries(uuid).await?.ok_or_else(|| ApiError::node_not_found(&ident.text))
     }
 
-    async fn read_entries(&self, node_uuid: &str) -> Result<Option<LockedNode>, ApiError> {
+    pub(super) async fn read_entries(&self, node_uuid: &str) -> Result<Option<LockedNode>, ApiError> {
         self.store.entries(&NodeKey::Uuid(node_uuid.to_owned())).await.map_err(store_error)
     }
 
@@ -222,9 +224,22 @@ pub(super) fn plan_operation(
 ) -> Result<Plan, ApiError> {
     let authority = authorise::authority(caller, &current.node);
     let mut may_release = |entry: &Entry| authorise::may_release(caller, &current.node, entry);
-    let plan = plan(operation, current, &authority, &mut may_release, stamp)?;
-    machine_accounts::check(caller, current, &plan)?;
-    Ok(plan)
+    let request = match operation {
+        Operation::DeleteNode => "delete_node",
+        Operation::ReleaseAll => "unset_maintenance",
+        _ => "release",
+    };
+    let trace = |holds: Vec<&Entry>| RefusedRequest::new(&authority, &current.node, request, holds);
+    let plan = plan(operation, current, &authority, &mut may_release, stamp).map_err(|denial| {
+        let Denial::Blocked(blockers) = &denial else { return ApiError::from(denial) };
+        let is_blocker = |entry: &&Entry| blockers.iter().any(|blocker| blocker.uuid == entry.uuid);
+        let holds = current.entries.iter().chain(&current.planned).filter(is_blocker).collect();
+        ApiError::from(denial).traced(trace(holds))
+    })?;
+    match machine_accounts::find_forbidden(caller, operation, current, &plan) {
+        Some(entry) => Err(machine_accounts::refusal(caller, current, entry).traced(trace(vec![entry]))),
+        None => Ok(plan),
+    }
 }
 
 /// Whether other people's entries can prevent the operation.
@@ -271,15 +286,21 @@ mod tests {
             reason: None,
             scope: entry_scope,
             asserted_by: "somebody".to_owned(),
+            asserted_by_name: Some("anna".to_owned()),
             asserted_by_project: "p1".to_owned(),
             asserted_at: datetime!(2026-07-01 00:00:00),
             extra: None,
             reference: String::new(),
         };
-        let reader =
-            Authority { scope: reader, user: "reader".to_owned(), project: reader_project.to_owned() };
+        let reader = Authority {
+            scope: reader,
+            user: "reader".to_owned(),
+            name: None,
+            project: reader_project.to_owned(),
+        };
         let redacted = redact_entry(entry, false, &reader, datetime!(2026-07-01 00:00:00));
         assert_eq!(redacted.asserter_hidden, redacted.entry.asserted_by.is_empty());
+        assert_eq!(redacted.asserter_hidden, redacted.entry.asserted_by_name.is_none());
         (!redacted.asserter_hidden)
             .then_some((redacted.entry.asserted_by, redacted.entry.asserted_by_project))
     }

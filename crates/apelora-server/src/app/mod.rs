@@ -3,14 +3,17 @@
 //! Its only HTTP-specific part is the errors that it returns.
 
 mod all_entries;
+mod flag_permission;
 mod gate;
 mod history;
 mod maintenance;
 mod member_nodes;
 mod nodes;
 
+use std::sync::Arc;
+
 use apelora_fencing::status::SettingStatus;
-use apelora_maintenance::{NodeFacts, Stamp};
+use apelora_maintenance::{NodeFacts, RefusedRequest, Stamp};
 use apelora_store::{
     ChangeError, ChangedNode, Conflict, LockedRow, NodeChange, NodeColumn, NodeKey, NodeRow, Store,
     StoreError,
@@ -27,6 +30,7 @@ use crate::authorise::{self, RequiredRules, RuleName};
 use crate::baremetal_route::Ident;
 use crate::config::ClockAndIds;
 use crate::error::ApiError;
+use crate::refusals::Repeats;
 use crate::{Microversion, node_ident};
 
 /// `Retry-After` while the database is unavailable, in seconds.
@@ -44,6 +48,7 @@ pub(crate) struct App {
     host: String,
     settings: Vec<SettingStatus>,
     has_majority: bool,
+    refusals: Arc<Repeats<RefusedRequest>>,
 }
 
 /// The caller of a request, the negotiated version and the policy rule of the endpoint.
@@ -61,7 +66,7 @@ impl App {
         host: String,
         settings: Vec<SettingStatus>,
     ) -> Self {
-        Self { store, clock_and_ids, host, settings, has_majority: true }
+        Self { store, clock_and_ids, host, settings, has_majority: true, refusals: Arc::default() }
     }
 
     /// Returns a read-only `App` with the last known data, if the database has lost quorum.
@@ -77,6 +82,10 @@ impl App {
 
     pub(crate) fn store(&self) -> &Store {
         &self.store
+    }
+
+    pub(crate) fn refusals(&self) -> &Repeats<RefusedRequest> {
+        &self.refusals
     }
 
     /// Returns the current time in UTC.

@@ -1,10 +1,13 @@
 //! Reads, creates, updates and deletes nodes.
 
-use apelora_maintenance::{LockedNode, NodeFacts, Operation, Outcome, Plan, Scope, Stamp, plan};
+use apelora_maintenance::{
+    LockedNode, NodeFacts, Operation, Outcome, Plan, RefusedRequest, Scope, Stamp, plan,
+};
 use apelora_store::{
     ChangeError, LockedRow, NodeChange, NodeColumn, NodeFilter, NodeKey, NodePatch, NodeQuery, NodeRow,
 };
 
+use super::flag_permission::check_without_flag;
 use super::maintenance::plan_operation;
 use super::{App, RequestContext, change_error, store_error};
 use crate::auth::Caller;
@@ -137,6 +140,11 @@ impl App {
         let changed = self
             .change(cx, &ident.text, uuid, required, &stamp, |locked| {
                 let mut changes = patch.apply(&locked.row, &ident.text)?;
+                if changes.maintenance != Some(true) {
+                    check_without_flag(cx.caller, locked, &stamp, |row| {
+                        patch.apply(row, &ident.text).map(drop)
+                    })?;
+                }
                 if changes.fields.get(NodeColumn::Owner).is_some() {
                     check_new_owner(cx, locked)?;
                 }
@@ -203,7 +211,14 @@ pub(super) fn plan_deletion(
     let plan = plan_operation(caller, &Operation::DeleteNode, current, stamp)?;
     // The plan also has the entry for a flag that Ironic has only just set.
     let entries = if let Outcome::Released(entries) = plan.outcome() { entries.as_slice() } else { &[] };
-    state_rules::check_deletable(row, entries)?;
+    state_rules::check_deletable(row, entries).map_err(|error| {
+        // A protected node is refused with or without a hold.
+        if entries.is_empty() || error.status() != http::StatusCode::CONFLICT {
+            return error;
+        }
+        let actor = authorise::authority(caller, &current.node);
+        error.traced(RefusedRequest::new(&actor, &current.node, "delete_node", entries))
+    })?;
     Ok(plan)
 }
 

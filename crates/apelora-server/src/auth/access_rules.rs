@@ -37,6 +37,17 @@ fn client_request(
     claim: Option<&str>,
     allows_prefix: bool,
 ) -> Option<(String, String)> {
+    if let Some((_, ident)) =
+        path.strip_prefix("/apelora/v1/change-checks/").and_then(|rest| rest.split_once('/'))
+    {
+        // The check changes no node, and tells no more about the resource than its refusal does.
+        let (claimed_method, claimed_path) = claim?.split_once(' ')?;
+        let claimed_path = decode_path(claimed_path).into_owned();
+        return claimed_path
+            .split('/')
+            .any(|part| part == ident)
+            .then(|| (claimed_method.to_owned(), claimed_path));
+    }
     let (base, node, rest) = split_at_node(path)?;
     let Some((claimed_method, claimed_path)) = claim.and_then(|claim| claim.split_once(' ')) else {
         // Older plugins and gateways send no claim with their only check.

@@ -187,7 +187,7 @@ impl Authenticator {
                     return Err((AuthFailure::InvalidCredentials, tokens.token_required()));
                 }
                 let caller = Caller::new(CallerKind::Keystone, &policy_identity(identity), policy);
-                Ok(if name.is_empty() { caller } else { Caller { name, ..caller } })
+                Ok(if is_fit_to_show(&name) { Caller { name, ..caller } } else { caller })
             }
         }
     }
@@ -210,6 +210,14 @@ impl Authenticator {
             Self::HttpBasic(basic) => basic.reload(),
         }
     }
+}
+
+/// Whether a user's name in Keystone can be stored, and cannot be taken for Apelora's or Ironic's own.
+fn is_fit_to_show(name: &str) -> bool {
+    (1..=ID_MAX).contains(&name.chars().count())
+        && !name.chars().any(char::is_control)
+        && !name.starts_with("system:")
+        && !RESERVED_USERS.iter().chain(&["Apelora", "Ironic"]).any(|reserved| *reserved == name)
 }
 
 /// Converts a Keystone identity to the type that policy rules use.

@@ -10,6 +10,7 @@ use crate::Microversion;
 use crate::app::RedactedRecord;
 use crate::args::PAGE_MAX;
 use crate::error::ApiError;
+use crate::maintenance_version::TypedVersion;
 use crate::response::{Success, json_text};
 
 const PROJECT_SINCE: Microversion = Microversion::new(113);
@@ -70,6 +71,12 @@ fn record_json(call: &RoutedRequest<'_>, node_uuid: &str, redacted: &RedactedRec
         object["event"] = json!(record.event);
         object["conductor"] = json!(record.conductor);
         object["user"] = json!(record.user);
+        // Ironic has no such field, so only a client of typed maintenance gets it.
+        if let Some(name) =
+            record.user_name.as_deref().filter(|_| TypedVersion::of(call.request) == Ok(TypedVersion::V1_1))
+        {
+            object["user_name"] = name.into();
+        }
         if call.cx.version >= PROJECT_SINCE {
             object["project"] = json!(record.project);
         }

@@ -89,7 +89,7 @@ fn parse_new_entry(body: Value, version: TypedVersion) -> Result<NewEntry, ApiEr
     if version < TypedVersion::V1_1 {
         refuse_newer_features(&args)?;
     }
-    args.deny_unknown(&["type", "reason", "extra", "reference", "from", "until"])?;
+    args.deny_unknown(&["type", "reason", "extra", "reference", "from", "until", "moves"])?;
     let extra = match args.get("extra") {
         None => None,
         Some(Value::Object(extra)) => Some(json::to_string(extra).map_err(|_| ApiError::internal())?),
@@ -102,12 +102,17 @@ fn parse_new_entry(body: Value, version: TypedVersion) -> Result<NewEntry, ApiEr
         reference: args.text("reference")?.map(str::to_owned),
         from: args.zoned_time("from")?,
         until: args.zoned_time("until")?,
+        moves: args
+            .uuid("moves")?
+            .map(|uuid| uuid.parse())
+            .transpose()
+            .map_err(|_| ApiError::bad_request("moves must be the UUID of a window"))?,
     })
 }
 
 /// Refuses the fields and types that version 1.0 does not have.
 fn refuse_newer_features(args: &Args) -> Result<(), ApiError> {
-    let field = ["reference", "from", "until"].into_iter().find(|name| args.get(name).is_some());
+    let field = ["reference", "from", "until", "moves"].into_iter().find(|name| args.get(name).is_some());
     let entry_type = args.get("type").and_then(Value::as_str);
     let feature = match (field, entry_type) {
         (Some(field), _) => format!("The field {field}"),
@@ -161,5 +166,6 @@ pub(crate) fn entry_to_response(
         planned: is_1_1.then_some(planned),
         overdue: is_1_1.then_some(overdue),
         own: is_1_1.then_some(own),
+        asserted_by_name: entry.asserted_by_name.filter(|_| is_1_1),
     }
 }

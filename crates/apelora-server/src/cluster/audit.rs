@@ -20,7 +20,7 @@ use crate::response::{Success, json_text};
 pub(super) const AUDIT: &str = "/apelora/v1/audit";
 
 /// The columns of the CSV format. Their order never changes. New columns are appended.
-const COLUMNS: [&str; 19] = [
+const COLUMNS: [&str; 20] = [
     "seq",
     "uuid",
     "at",
@@ -40,6 +40,7 @@ const COLUMNS: [&str; 19] = [
     "entry_type",
     "entry_reason",
     "entry_reference",
+    "user_name",
 ];
 
 fn write_csv(row: &AuditRow, out: &mut String) {
@@ -64,6 +65,7 @@ fn write_csv(row: &AuditRow, out: &mut String) {
         text(&row.entry_field("type")),
         text(&row.entry_field("reason")),
         text(&row.entry_field("reference")),
+        text(&row.user_name),
     ];
     csv::write_row(out, cells.iter().map(String::as_str));
 }
@@ -149,7 +151,7 @@ fn time(args: &Args, name: &str) -> Result<Option<PrimitiveDateTime>, ApiError> 
         ("node" = Option<String>, Query, description = "Only rows about this node, by uuid, or by the name it had"),
         ("action" = Option<String>, Query, description = "Only rows of this action, such as `cluster.member.power_off`"),
         ("outcome" = Option<String>, Query, description = "Only rows of this outcome: `success`, `failed` or `refused`"),
-        ("actor" = Option<String>, Query, description = "Only what this user did"),
+        ("actor" = Option<String>, Query, description = "Only what the user with this id or name did"),
         ("type" = Option<String>, Query, description = "Only rows about maintenance entries of this type"),
         ("reference" = Option<String>, Query, description = "Only rows about holds with this reference"),
         ("from" = Option<String>, Query, description = "Only rows of this time or later: ISO 8601, in UTC unless it says otherwise"),

@@ -34,9 +34,12 @@ impl AuditSearch {
     /// Returns 400 with a suggestion if a filter can match nothing.
     pub(super) async fn page(&self, app: &App) -> Result<Vec<AuditRow>, ApiError> {
         self.check_time_range()?;
-        let mut rows = self.read(app).await?;
-        for locks in self.lock_searches(app).await? {
-            rows.extend(locks.read(app).await?);
+        let mut rows = Vec::new();
+        for search in self.for_each_namesake(app).await? {
+            rows.extend(search.read(app).await?);
+            for locks in search.lock_searches(app).await? {
+                rows.extend(locks.read(app).await?);
+            }
         }
         rows.sort_by_key(|row| row.seq);
         rows.dedup_by_key(|row| row.seq);
@@ -48,6 +51,16 @@ impl AuditSearch {
             self.check_names(app).await?;
         }
         Ok(rows)
+    }
+
+    /// Returns this search, and the same for each id that has the name in the filter.
+    async fn for_each_namesake(&self, app: &App) -> Result<Vec<Self>, ApiError> {
+        let ids = match &self.query.user {
+            Some(name) => app.store().users_named(name).await.map_err(store_error)?,
+            None => Vec::new(),
+        };
+        let by_id = |id| Self { query: AuditQuery { user: Some(id), ..self.query.clone() }, ..self.clone() };
+        Ok(ids.into_iter().map(by_id).chain([self.clone()]).collect())
     }
 
     /// Reads a page of the rows that match all filters.
@@ -176,6 +189,7 @@ fn to_response(row: AuditRecord) -> AuditRow {
         uuid: row.uuid,
         at: format_iso(row.at),
         user: row.user,
+        user_name: row.user_name,
         project: row.project,
         scope: row.scope,
         epoch: row.epoch,

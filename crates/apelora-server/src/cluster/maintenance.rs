@@ -34,7 +34,7 @@ const ENTRIES: &str = "/apelora/v1/maintenance";
         ("overdue" = Option<String>, Query, description = "`true`: only entries whose `extra.until` has passed"),
         ("type" = Option<String>, Query, description = "Only entries of this type"),
         ("reference" = Option<String>, Query, description = "Only entries with exactly this reference"),
-        ("author" = Option<String>, Query, description = "Only entries that this user asserted"),
+        ("author" = Option<String>, Query, description = "Only entries whose author has this id or name"),
         ("text" = Option<String>, Query, description = "Only entries whose reason, reference or node name contains this text, in any letter case"),
         ("before" = Option<String>, Query, description = "Only entries asserted before this time: ISO 8601 with a zone"),
         ("since" = Option<String>, Query, description = "Only entries asserted at or after this time: ISO 8601 with a zone"),

@@ -179,6 +179,7 @@ fn power_lock(snapshot: &ClusterSnapshot, lock: &EntryWithNode) -> PowerLock {
         node_uuid: node.uuid.clone(),
         reason: entry.reason.clone(),
         asserted_by: entry.asserted_by.clone(),
+        asserted_by_name: entry.asserted_by_name.clone(),
         asserted_at: format_iso(entry.asserted_at),
         until: entry.planned_end().map(format_iso),
         overdue: snapshot.is_overdue(lock),

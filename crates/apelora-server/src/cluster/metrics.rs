@@ -104,6 +104,7 @@ struct NoLabels {}
 /// The Prometheus gauges for the cluster metrics.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterGauges {
+    exists: Gauge,
     has_leader: Gauge,
     /// The age of the leader's report. Absent before the first report.
     status_age: Family<NoLabels, Gauge<f64, AtomicU64>>,
@@ -121,6 +122,8 @@ impl ClusterGauges {
     /// Creates the gauges and registers them.
     pub(crate) fn new(registry: &mut Registry) -> Self {
         let gauges = Self::default();
+        let help = "1 if the installation has ever had a worker or a cluster, 0 if it only keeps holds";
+        registry.register("cluster_exists", help, gauges.exists.clone());
         let help = "1 while some worker holds the leader lease by the database's clock, else 0";
         registry.register("cluster_leader", help, gauges.has_leader.clone());
         let help = "Time since a leader published its status; missing before the first one";
@@ -128,7 +131,7 @@ impl ClusterGauges {
         let help =
             "The verdict, as the exit code of `apelora status`: 0 protected, 1 at risk, 2 down, 3 unknown";
         registry.register("cluster_verdict", help, gauges.verdict.clone());
-        let help = "1 while a finding of the verdict's own level lasts until a person acts, else 0";
+        let help = "Whether a finding of the verdict's own level lasts until a person acts: 1 or 0";
         registry.register("cluster_needs_person", help, gauges.needs_person.clone());
         registry.register("cluster_members", "Members of the cluster", gauges.servers.clone());
         let help =
@@ -151,6 +154,7 @@ impl ClusterGauges {
         }
         let to_i64 = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         let status = snapshot.status();
+        self.exists.set(status.has_cluster().into());
         self.verdict.set(status.level().exit_code().into());
         let mut worst = status.findings.iter().filter(|finding| finding.level == status.level());
         self.needs_person.set(worst.any(|finding| finding.needs_person).into());

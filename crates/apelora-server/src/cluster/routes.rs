@@ -56,6 +56,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<App>> {
         .add(ALL_ENTRIES, routes!(maintenance::list))
         .add(RouteRules::CheckedByHandler(authorise::ENTRY_GET), routes!(maintenance::check_release))
         .add(RouteRules::CheckedByHandler(authorise::ENTRY_GET), routes!(gate::check))
+        .add(RouteRules::CheckedByHandler(authorise::ENTRY_GET), routes!(gate::check_change))
         .add(RouteRules::CheckedByHandler(authorise::ENTRY_GET), routes!(gate::begin_deletion))
         .add(RouteRules::CheckedByHandler(authorise::ENTRY_GET), routes!(gate::end_deletion))
         .0

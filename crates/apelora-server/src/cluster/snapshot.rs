@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use apelora_api::{Leader, LeaderState, NetworkLease, OpenEnum, Unarmed};
+use apelora_api::{HoldSummary, Leader, LeaderState, NetworkLease, OpenEnum, Unarmed};
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::dry_run;
 use apelora_fencing::ids::{HolderId, MemberName};
@@ -53,6 +53,8 @@ pub(crate) struct ClusterSnapshot {
     parse_error: Option<String>,
     /// Whether the database has quorum. If not, the snapshot contains the last known state.
     has_majority: bool,
+    /// The holds, if the installation has never had a worker or a cluster.
+    holds: Option<HoldSummary>,
 }
 
 impl App {
@@ -80,7 +82,15 @@ impl App {
             nodes.values().flat_map(|node| &node.power_locks).any(|lock| lock.entry.planned_end().is_some());
         let now = has_end.then(|| self.now());
         let has_majority = self.has_majority();
+        // None of these ever goes away again, so the death of the last worker stays an alarm.
+        let has_cluster = lease.epoch.0 > 0
+            || row.is_some()
+            || !stored.is_empty()
+            || shared.is_some()
+            || store.has_had_worker().await.map_err(store_error)?;
+        let holds = if has_cluster { None } else { Some(self.hold_summary().await?) };
         Ok(ClusterSnapshot {
+            holds,
             now,
             nodes,
             workers,
@@ -89,6 +99,20 @@ impl App {
             has_majority,
             ..ClusterSnapshot::new(stored, open, lease, row)
         })
+    }
+
+    async fn hold_summary(&self) -> Result<HoldSummary, ApiError> {
+        let (nodes, planned) = self.store().count_held_nodes_and_plans().await.map_err(store_error)?;
+        let mut summary = HoldSummary { nodes, planned, ..HoldSummary::default() };
+        for count in self.store().entry_counts().await.map_err(store_error)? {
+            for (sums, number) in [(&mut summary.entries, count.count), (&mut summary.overdue, count.overdue)]
+            {
+                if number > 0 {
+                    *sums.entry(count.entry_type.clone()).or_default() += number.unsigned_abs();
+                }
+            }
+        }
+        Ok(summary)
     }
 }
 
@@ -119,7 +143,13 @@ impl ClusterSnapshot {
             report,
             parse_error,
             has_majority: true,
+            holds: None,
         }
+    }
+
+    /// Returns the holds, if the installation has never had a worker or a cluster.
+    pub(super) const fn holds_without_cluster(&self) -> Option<&HoldSummary> {
+        self.holds.as_ref()
     }
 
     /// Returns the state of the configuration that the hosts share, if they do.

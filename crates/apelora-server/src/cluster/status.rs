@@ -46,9 +46,12 @@ impl App {
 }
 
 impl ClusterSnapshot {
-    /// Returns the verdict on the cluster.
+    /// Returns the verdict on the cluster, or on the holds of a site that has none.
     pub(crate) fn status(&self) -> Status {
-        self.judge(apelora_verdict::verdict)
+        match self.holds_without_cluster() {
+            Some(holds) => self.judge(|facts| apelora_verdict::verdict_on_holds(facts, holds.clone())),
+            None => self.judge(apelora_verdict::verdict),
+        }
     }
 
     /// Calls `judge` with the facts of this snapshot.

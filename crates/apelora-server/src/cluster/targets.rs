@@ -117,7 +117,7 @@ pub(super) async fn test(
     }
     let (target, operator) = (find(&call, &name).await?, authority(&call));
     call.app.store().audit_target_test(&target, &operator, &call.app.stamp()).await.map_err(write_error)?;
-    let outcome = messages::send_test(&call.app, &target, &operator.user).await;
+    let outcome = messages::send_test(&call.app, &target, operator.label()).await;
     let delivered = outcome.is_ok();
     Ok(Json(TestedTarget { name, delivered, answer: outcome.unwrap_or_else(|failure| failure.cause) }))
 }

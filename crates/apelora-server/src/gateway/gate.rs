@@ -7,7 +7,9 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use apelora_api::BegunDeletion;
-use axum::body::Body;
+use apelora_maintenance::flag_permission;
+use axum::body::{Body, HttpBody as _};
+use bytes::Bytes;
 use http::header::ACCEPT;
 use http::{HeaderValue, Method, Request, Response, StatusCode, request};
 use serde::Deserialize;
@@ -17,22 +19,26 @@ use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use super::node_changes::read_body;
-use super::routing::{ABORT, GatedRequest, encode, is_abort};
+use super::routing::{ABORT, FlagChange, GatedRequest, encode, is_abort, target};
 use super::{
-    ErrorResponse, GatewayResult, JSON, Services, error_response, unavailable, with_json, with_path,
+    ErrorResponse, GatewayResult, JSON, Services, TARGET_HEADER, error_response, unavailable, with_json,
+    with_path,
 };
+use crate::baremetal_route::decode_path;
 use crate::error::GATE_HEADER;
 use crate::microversion::{LEGACY_HEADER, STANDARD_HEADER};
 use crate::request::BufferedRequest;
 
 /// How long a request waits for Apelora's decision.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(2);
+/// A body of up to this many bytes is read before Apelora is asked, so that a refusal can name the target.
+const SMALL_BODY: u64 = 4_096;
 /// The first version of Ironic's API that shows parents and children.
 const FAMILY_VERSION: HeaderValue = HeaderValue::from_static("1.83");
 const FIELDS: &str = "fields=uuid,maintenance,parent_node,driver_info";
 
 /// Apelora's answer to a question about a request.
-enum Decision {
+pub(super) enum Decision {
     Allowed(Response<Body>),
     Refused(ErrorResponse),
     /// Apelora did not decide. The value is its error, if it answered at all.
@@ -56,27 +62,56 @@ struct NodePage {
 }
 
 impl Services {
-    /// Forwards a request that can start or reset a server, unless an entry forbids it. The body is streamed.
+    /// Forwards a request that can start or reset a server, unless an entry forbids it. A large body is streamed.
     pub(super) async fn gated(
         &self,
         parts: request::Parts,
         body: Body,
         gated: GatedRequest,
     ) -> GatewayResult {
-        let Err(refusal) = self.check_gate(&BufferedRequest::without_body(&parts), &gated).await else {
+        let deadline = Instant::now() + self.body_timeout;
+        if body.size_hint().upper().is_some_and(|size| size <= SMALL_BODY) {
+            let client = BufferedRequest::read(parts, body, deadline)
+                .await
+                .map_err(|error| error_response(error.status(), error.text().unwrap_or_default()))?;
+            if let Some(abort) = abort(&client, &gated) {
+                return self.send_to_ironic(abort?).await;
+            }
+            self.check_gate(client.clone(), &gated).await?;
+            return self.send_to_ironic(with_path(&client, &client.uri.to_string())?).await;
+        }
+        let Err(refusal) = self.check_gate(BufferedRequest::without_body(&parts), &gated).await else {
             return self.send_to_ironic(Request::from_parts(parts, body)).await;
         };
         // The body is read in any case, because some clients see no answer until they have sent all of it.
-        match BufferedRequest::read(parts, body, Instant::now() + self.body_timeout).await {
-            // Ironic gets the gateway's own body, so it cannot read another target in it.
-            Ok(client) if gated.may_abort && is_abort(client.uri.query(), client.body()) => {
-                self.send_to_ironic(with_json(&client, Method::PUT, client.uri.path(), ABORT)?).await
-            }
-            _ => Err(refusal),
+        match BufferedRequest::read(parts, body, deadline)
+            .await
+            .ok()
+            .and_then(|client| abort(&client, &gated))
+        {
+            Some(abort) => self.send_to_ironic(abort?).await,
+            None => Err(refusal),
         }
     }
 
-    async fn check_gate(&self, client: &BufferedRequest, gated: &GatedRequest) -> Result<(), ErrorResponse> {
+    async fn check_gate(
+        &self,
+        mut client: BufferedRequest,
+        gated: &GatedRequest,
+    ) -> Result<(), ErrorResponse> {
+        client.headers.remove(TARGET_HEADER);
+        let target =
+            target(client.uri.query(), client.body()).and_then(|text| HeaderValue::try_from(text).ok());
+        client.headers.extend(target.map(|target| (TARGET_HEADER, target)));
+        let client = &client;
+        let request = flag_permission::Request::BootIntoIso;
+        let texts = [
+            decode_path(&client.uri.to_string()).into_owned(),
+            String::from_utf8_lossy(client.body()).into_owned(),
+        ];
+        if texts.iter().any(|text| text.contains(<&str>::from(request))) {
+            self.check_change(client, &FlagChange { request, ident: gated.node.clone() }).await?;
+        }
         let action = <&str>::from(gated.action);
         let question = format!("gate-check?action={action}");
         let error = match self.decide(client, Method::GET, &gated.node, &question).await? {
@@ -144,8 +179,19 @@ impl Services {
         node: &str,
         question: &str,
     ) -> Result<Decision, ErrorResponse> {
-        let path = format!("/apelora/v1/nodes/{}/{question}", encode(node));
-        let request = own_request(client, method, &path)?;
+        self.ask(client, method, &format!("/apelora/v1/nodes/{}/{question}", encode(node)), Bytes::new())
+            .await
+    }
+
+    /// Sends Apelora a question with the client's credentials. `body` is JSON, or empty.
+    pub(super) async fn ask(
+        &self,
+        client: &BufferedRequest,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Decision, ErrorResponse> {
+        let request = without_version(with_json(client, method, path, body)?);
         Ok(match timeout(DECISION_TIMEOUT, self.send_to_apelora(request)).await {
             Ok(Ok(answer)) if answer.status().is_success() => Decision::Allowed(answer),
             Ok(Ok(answer)) if answer.headers().contains_key(GATE_HEADER) => {
@@ -203,7 +249,7 @@ impl Services {
         self.read(client, &format!("/v1/nodes/{}{suffix}?{FIELDS}", encode(node))).await
     }
 
-    async fn read<T: DeserializeOwned>(
+    pub(super) async fn read<T: DeserializeOwned>(
         &self,
         client: &BufferedRequest,
         path: &str,
@@ -215,20 +261,29 @@ impl Services {
     }
 }
 
+/// Returns the request for Ironic if the client's is an abort of provisioning, which passes in any case.
+fn abort(client: &BufferedRequest, gated: &GatedRequest) -> Option<Result<Request<Body>, ErrorResponse>> {
+    // Ironic gets the gateway's own body, so it cannot read another target in it.
+    (gated.may_abort && is_abort(client.uri.query(), client.body()))
+        .then(|| with_json(client, Method::PUT, client.uri.path(), ABORT))
+}
+
 /// Returns a request of the gateway's own with the client's credentials.
-///
-/// It has no version, because Apelora would refuse the microversions of a newer Ironic.
 pub(super) fn own_request(
     client: &BufferedRequest,
     method: Method,
     path: &str,
 ) -> Result<Request<Body>, ErrorResponse> {
-    let mut request = with_json(client, method, path, "")?;
+    with_json(client, method, path, "").map(without_version)
+}
+
+/// Removes the client's version, because Apelora would refuse the microversions of a newer Ironic.
+fn without_version(mut request: Request<Body>) -> Request<Body> {
     for header in [LEGACY_HEADER, STANDARD_HEADER] {
         request.headers_mut().remove(header);
     }
     request.headers_mut().insert(ACCEPT, JSON);
-    Ok(request)
+    request
 }
 
 async fn parse<T: DeserializeOwned>(response: Response<Body>) -> Result<T, ErrorResponse> {
@@ -238,7 +293,7 @@ async fn parse<T: DeserializeOwned>(response: Response<Body>) -> Result<T, Error
 }
 
 /// Returns the answer for a node that may be held, after Apelora gave `error` or no answer.
-fn undecided(error: Option<ErrorResponse>) -> ErrorResponse {
+pub(super) fn undecided(error: Option<ErrorResponse>) -> ErrorResponse {
     let (cause, remedy) = match error {
         // Apelora's policy has refused the question, and the text names the rule.
         Some(error) if error.status() == StatusCode::FORBIDDEN => return error,

@@ -4,6 +4,7 @@
 //! a node, Apelora decides whether the node's entries allow it. Both services authenticate the caller
 //! themselves.
 
+mod flag_changes;
 mod gate;
 mod node_changes;
 mod routing;
@@ -49,6 +50,8 @@ const MAX_IDLE_TIME: Duration = Duration::from_secs(5);
 /// How long `/readyz` waits for Ironic.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The header in which the plugin and the gateway name the state that a gated request asks for.
+pub(crate) const TARGET_HEADER: HeaderName = HeaderName::from_static("apelora-target");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 /// The `Via` value that the gateway adds to forwarded requests, to detect loops.
 const VIA_VALUE: &str = "1.1 apelora-gateway";
@@ -200,7 +203,7 @@ async fn forward(State(services): State<Arc<Services>>, mut request: Request<Bod
         Destination::Ironic => "ironic",
         Destination::Apelora(_) => "apelora",
         Destination::Node(_) => "node",
-        Destination::Gate(_) => "gate",
+        Destination::Gate(_) | Destination::Change(_) => "gate",
         Destination::Reject => "none",
     };
     let in_flight = services.metrics.http.track_request();
@@ -217,6 +220,12 @@ async fn forward(State(services): State<Arc<Services>>, mut request: Request<Bod
             let (parts, body) = request.into_parts();
             services.gated(parts, body, gated).await
         }
+        Destination::Change(change) => {
+            let own = Arc::clone(&services);
+            services
+                .handle_buffered(request, |client| async move { own.change(&client, &change).await })
+                .await
+        }
         Destination::Apelora(path) => {
             let own = Arc::clone(&services);
             services
@@ -228,7 +237,7 @@ async fn forward(State(services): State<Arc<Services>>, mut request: Request<Bod
             let handle = |client: BufferedRequest| async move {
                 match client.method {
                     Method::DELETE => own.delete_node(&client, node).await,
-                    _ => own.patch_node(&client).await,
+                    _ => own.patch_node(&client, node).await,
                 }
             };
             services.handle_buffered(request, handle).await

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use apelora_maintenance::flag_permission::Request;
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
 use http_body_util::{BodyExt as _, Collected, Limited};
@@ -10,7 +11,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use super::gate::own_request;
-use super::routing::{SplitPatch, split};
+use super::routing::{FlagChange, SplitPatch, split};
 use super::{ErrorResponse, GatewayResult, Services, error_response, with_json};
 use crate::request::BufferedRequest;
 
@@ -34,8 +35,9 @@ pub(super) struct NodeFields {
 
 impl Services {
     /// Changes the maintenance flag of a node through Apelora, and its other fields through Ironic.
-    pub(super) async fn patch_node(&self, request: &BufferedRequest) -> GatewayResult {
+    pub(super) async fn patch_node(&self, request: &BufferedRequest, node: String) -> GatewayResult {
         let patch = split(request.body()).map_err(|text| error_response(StatusCode::BAD_REQUEST, &text))?;
+        self.check_change(request, &FlagChange { request: Request::UpdateNode, ident: node }).await?;
         let Some(flag) = patch.flag else {
             let unchanged =
                 with_json(request, Method::PATCH, &request.uri.to_string(), request.body().clone())?;

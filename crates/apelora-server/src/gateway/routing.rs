@@ -8,6 +8,7 @@
 //!   `/apelora/v1/maintenance`.
 //! * Before Ironic deletes a node, or gets a request that can start or reset a server, Apelora is asked whether
 //!   the entries allow it. An abort of provisioning passes in any case.
+//! * Apelora is also asked before a change of a node, port, port group or allocation that can need the flag.
 //! * Any other spelling that Ironic might read as one of these requests, or as a PATCH of a node, is refused:
 //!   with 400 if it has an empty segment or an encoded slash, and otherwise with 404.
 //! * In a PATCH, the last operation on `/maintenance` counts. Apelora sets the flag before Ironic gets the
@@ -15,6 +16,7 @@
 //! * If Apelora does not answer, or answers with a 5xx, requests that set the flag go to Ironic. So do
 //!   Ironic's other requests if the node and its relatives are not in maintenance. The rest fail.
 
+use apelora_maintenance::flag_permission::Request;
 use apelora_maintenance::gate::Action;
 use http::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -46,6 +48,8 @@ pub(super) enum Destination {
     Node(String),
     /// Forward the request to Ironic if no power lock or legal hold forbids it.
     Gate(GatedRequest),
+    /// Forward the request to Ironic unless only a typed hold would permit it.
+    Change(FlagChange),
     /// Reject the request because no real client uses such a path or method.
     ///
     /// Forwarding it would be unsafe, because Ironic might treat it as a change to a node or its maintenance.
@@ -60,6 +64,14 @@ pub(super) struct GatedRequest {
     pub(super) action: Action,
     /// Whether it is the request that aborts provisioning if its arguments say so.
     pub(super) may_abort: bool,
+}
+
+/// A request that Ironic may allow only while a node's flag is set.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct FlagChange {
+    pub(super) request: Request,
+    /// The name or UUID in its path.
+    pub(super) ident: String,
 }
 
 /// Finds the destination of a request. `path` is as the client wrote it.
@@ -125,10 +137,16 @@ fn route_decoded(method: &Method, decoded: &str) -> Destination {
         if let Some(destination) = route_switching(method, behind, is_plain) {
             return destination;
         }
+        // Below `allocation`, Ironic ignores the node and takes any allocation from the path.
+        if method == Method::DELETE
+            && behind.iter().skip(1).take(1).any(|part| without_suffix(part) == "allocation")
+        {
+            return plain_change(Request::DeleteNodeAllocation, behind[0], is_plain && behind.len() == 2);
+        }
         // Ironic takes a boolean behind the node as the argument `reset_interfaces`.
         if method == Method::PATCH
             && let [_, argument] = behind
-            && parse_bool(argument.strip_suffix(".json").unwrap_or(argument)).is_some()
+            && parse_bool(without_suffix(argument)).is_some()
         {
             return Destination::Reject;
         }
@@ -140,7 +158,31 @@ fn route_decoded(method: &Method, decoded: &str) -> Destination {
             _ => Destination::Reject,
         };
     }
-    Destination::Ironic
+    let request = match (method.as_str(), non_empty.first().copied().map(without_suffix)) {
+        ("PATCH", Some("ports")) => Request::UpdatePort,
+        ("DELETE", Some("ports")) => Request::DeletePort,
+        ("PATCH", Some("portgroups")) => Request::UpdatePortgroup,
+        ("DELETE", Some("allocations")) => Request::DeleteAllocation,
+        _ => return Destination::Ironic,
+    };
+    plain_change(
+        request,
+        parts.last().unwrap_or(&""),
+        has_no_empty_part && parts.len() == 2 && non_empty.len() == 2,
+    )
+}
+
+/// Refuses a path that is not plain, because Ironic could take the resource from the query or the body.
+fn plain_change(request: Request, ident: &str, is_plain: bool) -> Destination {
+    if is_plain {
+        Destination::Change(FlagChange { request, ident: ident.to_owned() })
+    } else {
+        Destination::Reject
+    }
+}
+
+fn without_suffix(segment: &str) -> &str {
+    segment.strip_suffix(".json").unwrap_or(segment)
 }
 
 /// Finds the destination of a request whose path has a segment of [`SWITCHING`].
@@ -150,7 +192,7 @@ fn route_decoded(method: &Method, decoded: &str) -> Destination {
 fn route_switching(method: &Method, behind: &[&str], is_plain: bool) -> Option<Destination> {
     let mut behind = behind.to_vec();
     let last = behind.pop()?;
-    behind.push(last.strip_suffix(".json").unwrap_or(last));
+    behind.push(without_suffix(last));
     let position = behind.iter().position(|part| SWITCHING.contains(part))?;
     let (action, may_abort) = match behind[position..] {
         ["vendor_passthru", "methods"] if method == Method::GET => return Some(Destination::Ironic),
@@ -179,6 +221,14 @@ pub(super) fn is_abort(query: Option<&str>, body: &[u8]) -> bool {
         "target=abort" => arguments == Some(json!({})),
         _ => false,
     }
+}
+
+/// Returns the state that a request asks for in its query or its body.
+pub(super) fn target(query: Option<&str>, body: &[u8]) -> Option<String> {
+    let in_query =
+        form_urlencoded::parse(query.unwrap_or_default().as_bytes()).find(|(name, _)| name == "target");
+    let in_body = || Some(serde_json::from_slice::<Value>(body).ok()?.get("target")?.as_str()?.to_owned());
+    in_query.map(|(_, target)| target.into_owned()).or_else(in_body)
 }
 
 /// Returns the node of a path from [`Destination::Apelora`], if the path is that of the node's flag.

@@ -1,8 +1,10 @@
 //! Asks `apelora-notify` what to say, and stores its answer in the outbox.
 
 use apelora_api::Status;
-use apelora_notify::{HOLD_BATCH, Input, Listener, Memory, Message, Outgoing, PROOF_BATCH, Proof};
-use apelora_store::{Announcement, AnnouncerState, ProofQuery, QueuedMessage};
+use apelora_notify::{
+    HOLD_BATCH, Input, Listener, Memory, Message, Outgoing, PROOF_BATCH, Proof, RunningWindow, WINDOW_WARNING,
+};
+use apelora_store::{Announcement, AnnouncerState, EntryWithNode, ProofQuery, QueuedMessage};
 
 use super::{RoundError, is_heartbeat, message_id};
 use crate::app::App;
@@ -31,8 +33,20 @@ pub(super) async fn announce(app: &App, link: Option<&str>) -> Result<Status, Ro
         .into_iter()
         .map(|proof| Proof { seq: proof.seq, member: proof.member.to_string(), age: proof.age })
         .collect();
+    let running =
+        |EntryWithNode { node, entry }| RunningWindow { node: node.name.unwrap_or(node.uuid), entry };
+    let windows: Vec<_> =
+        app.store().ending_windows(WINDOW_WARNING).await?.into_iter().map(running).collect();
     let memory = Memory::from_json(&memory);
-    let input = Input { now, status: &status, hold_events: &events, proofs: &proofs, listeners: &listeners };
+    let input = Input {
+        now,
+        status: &status,
+        hold_events: &events,
+        ending_windows: &windows,
+        is_beside_ironic: app.store().ironic_url().is_some(),
+        proofs: &proofs,
+        listeners: &listeners,
+    };
     let announced = apelora_notify::announce(&memory, &input);
     if announced.memory == memory && announced.messages.is_empty() {
         return Ok(status);

@@ -183,12 +183,8 @@ async fn amend(page: &PageRequest, node: &str, form: &Form) -> FormResult {
     if after.uuid == before.uuid {
         return Ok(None);
     }
-    if !before.is_planned() {
-        let text = "A second hold was added instead, because the first one is not of your current project, or has just ended.";
-        return Ok(Some(FlashMessage::warning(text)));
-    }
-    // To the API, a window that does not overlap the old one is another window.
-    page.release_hold(node, &before.uuid, "moved to another time").await.map(|()| None)
+    let text = "A second hold was added instead, because the first one is not of your current project, or has just ended.";
+    Ok(Some(FlashMessage::warning(text)))
 }
 
 async fn change_server(page: &PageRequest, form: &Form) -> FormResult {

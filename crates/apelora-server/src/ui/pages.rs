@@ -128,7 +128,10 @@ impl PageRequest {
 
     async fn send(&self, request: AuthenticatedRequest) -> Result<Success, ApiError> {
         let Ok(response) = self.pages.apis.call(Arc::new(request).into_http(Extensions::new())).await;
-        request_pipeline::take_outcome(response)
+        let outcome = request_pipeline::take_outcome(response);
+        let Err(error) = outcome else { return outcome };
+        self.pages.app.audit_refusal(&error).await;
+        Err(error)
     }
 
     /// Parses a response of the API.
@@ -185,13 +188,19 @@ impl PageRequest {
     }
 }
 
-/// Shows the Servers page at `/ui/`. Users without access are redirected to the first page they may see.
+/// Shows the Servers page at `/ui/`, or without a cluster the holds. Users without access are redirected to their first page.
 pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
     let viewer = page.plain_viewer();
     if let Some(first) = viewer.sections.first().filter(|first| **first != Section::Servers) {
         return Ok(Success::see_other(first.url()));
     }
     let status: Status = page.get(STATUS_URL).await?;
+    let viewer = viewer.with_verdict(Some(&status));
+    match viewer.sections.first().filter(|_| !status.has_cluster() && page.pages.simulation.is_none()) {
+        Some(Section::Holds) => return holds::list(page).await,
+        Some(first) => return Ok(Success::see_other(first.url())),
+        None => {}
+    }
     let members: Members = page.get("/apelora/v1/members").await?;
     let mut failures = Vec::new();
     for name in apelora_pages::failures(&members) {
@@ -216,7 +225,7 @@ pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
         audit_rows: &latest,
         simulated: &simulated,
     };
-    Ok(Success::html(apelora_pages::servers(&viewer.with_verdict(Some(&status)), &content)))
+    Ok(Success::html(apelora_pages::servers(&viewer, &content)))
 }
 
 /// Reads as many of the latest audit rows as the Servers page needs.

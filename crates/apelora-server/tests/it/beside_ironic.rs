@@ -55,13 +55,15 @@ async fn a_program_releases_only_legacy_entries_and_its_own_holds() {
     assert!(metrics.contains("apelora_maintenance_holds_without_flag 0\n"), "{metrics}");
     // Refusals are recorded in the audit trail, at most once an hour.
     let query = AuditQuery { outcome: Some("refused".to_owned()), limit: 10, ..AuditQuery::default() };
-    let rows = loop {
-        let rows = lab.store.audit(&query).await.unwrap();
+    let (requests, rows) = loop {
+        let all = lab.store.audit(&query).await.unwrap().into_iter();
+        let (requests, rows): (Vec<_>, Vec<_>) = all.partition(|row| row.action == "node.request_refused");
         if !rows.is_empty() {
-            break rows;
+            break (requests, rows);
         }
         tokio::task::yield_now().await;
     };
+    assert_eq!(requests.len(), 3, "one for each kind of request: {requests:?}");
     assert_eq!((rows.len(), rows[0].user.as_str()), (1, "noauth"));
     assert!(rows[0].summary.contains("of node n1"), "{}", rows[0].summary);
 }

@@ -64,6 +64,7 @@ pub(crate) fn custom_token_body(
     let mut body = recorded(persona);
     let token = &mut body["token"];
     token["user"]["id"] = user.into();
+    token["user"]["name"] = user.into();
     if let Some((id, name)) = project {
         token["project"]["id"] = id.into();
         token["project"]["name"] = name.into();

@@ -57,6 +57,7 @@ fn test_call(cloud: &Cloud, method: &str, operation: &str) -> TestCall {
         "SetMaintenance" => changes(json!({"reason": "r"}), &["maintenance.asserted"]),
         "AddEntry" => changes(json!({"type": "hardware_failure"}), &["maintenance.asserted"]),
         "ClearMaintenance" | "ReleaseEntry" => changes(Value::Null, &["maintenance.released"]),
+        "CheckChange" => changes(json!([]), &[]),
         "BeginDeletion" => changes(Value::Null, &["node.deletion_requested"]),
         "DeleteNode" | "EndDeletion" => changes(Value::Null, &["node.deleted"]),
         _ => panic!("{method} {operation} has no line in this test"),
@@ -131,6 +132,7 @@ async fn fill_template(cloud: &Cloud, operator: &str, template: &str, fence_reco
     template
         .replace("{target}", target["name"].as_str().unwrap())
         .replace("{node_ident}", &node)
+        .replace("{request}/{ident}", &format!("update_node/{node}"))
         .replace("{entry_uuid}", entry["uuid"].as_str().unwrap())
         .replace("{record_uuid}", record.as_str().unwrap())
         .replace("{state}", "power")
@@ -203,7 +205,9 @@ async fn every_endpoint_is_governed_refuses_and_leaves_its_trace() {
         let new: Vec<_> = after[before.len()..].iter().map(String::as_str).collect();
         assert_eq!(new, actions, "{at}");
         assert!(
-            method == "GET" || !actions.is_empty() || operation == "ChangeState",
+            method == "GET"
+                || !actions.is_empty()
+                || ["ChangeState", "CheckChange"].contains(&operation.as_str()),
             "{at} changes nothing?"
         );
     }

@@ -154,3 +154,26 @@ async fn access_rules_judge_a_check_as_the_request_of_the_client() {
         assert_eq!(answer.status, status, "{question} as {claim} below {prefix}: {}", answer.body);
     }
 }
+
+#[tokio::test]
+async fn a_change_check_gives_no_decision_to_a_caller_who_may_not_see_the_node() {
+    let cloud = Cloud::start().await;
+    let [operator, owner, other] =
+        ["system-admin", "owner-a-admin", "outsider-member"].map(|name| cloud.persona(name));
+    cloud.node(&operator, "n1", Some(&project("owner-a-admin")), None).await;
+    cloud
+        .call(&operator, "POST", "/v1/nodes/n1/maintenance", Some(json!({"type": "operator_hold"})))
+        .await
+        .expect(201);
+    cloud.lab.sql("UPDATE nodes SET provision_state = 'active'").await;
+    let patch = json!([{"op": "replace", "path": "/boot_interface", "value": "ipxe"}]);
+    let check = async |token: &str, node: &str| {
+        let path = format!("/apelora/v1/change-checks/update_node/{node}");
+        let answer = cloud.send(&[("X-Auth-Token", token)], "POST", &path, Some(&patch)).await;
+        (answer.status, answer.header("apelora-gate").is_some(), answer.body)
+    };
+    assert!(matches!(check(&owner, "n1").await, (409, true, _)));
+    assert!(matches!(check(&other, "n1").await, (403, false, _)));
+    assert_eq!(check(&other, "n1").await, check(&other, "n2").await);
+    assert_eq!(check(&operator, "n2").await.0, 204);
+}

@@ -101,6 +101,9 @@ fn ironic_document(case: &Value, uri: &str) -> Value {
             json!({"nodes": [{"uuid": "c1", "maintenance": case["child"]}]})
         }
         Some(_) => json!({"nodes": []}),
+        None if uri.starts_with("/v1/port") || uri.starts_with("/v1/allocations") => {
+            json!({"node_uuid": UUID})
+        }
         None if uri.contains("/p1?") => json!({"uuid": "p1", "maintenance": case["parent"]}),
         None => node,
     }
@@ -108,7 +111,7 @@ fn ironic_document(case: &Value, uri: &str) -> Value {
 
 /// Returns the answer of the Apelora of a shared case.
 fn apelora_answer(case: &Value, path: &str) -> Response {
-    let is_gate = path.contains("/gate-check") || path.contains("/deletion-");
+    let is_gate = ["/gate-check", "/deletion-", "/change-checks/"].iter().any(|word| path.contains(word));
     let held = || fault(StatusCode::FORBIDDEN, "Held.");
     match case["apelora"].as_str() {
         Some("old" | "old, refuses") if is_gate => StatusCode::NOT_FOUND.into_response(),

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::cloud::{Cloud, project, user};
 use crate::lab::{Lab, engines};
 
 #[tokio::test]
@@ -59,4 +60,41 @@ async fn a_record_is_found_under_its_own_node_alone() {
             lab.call("GET", &format!("/v1/nodes/n2/history?marker={uuid}"), None).await.expect(404).fault();
         assert_eq!(refused, format!("Node history record {uuid} could not be found."), "{engine}");
     }
+}
+
+#[tokio::test]
+async fn a_name_is_shown_and_found_wherever_the_id_is_and_nowhere_else() {
+    let cloud = Cloud::start().await;
+    let (operator, owner) = (cloud.persona("system-admin"), cloud.persona("owner-a-admin"));
+    cloud.node(&operator, "n1", Some(&project("owner-a-admin")), None).await;
+    let hold = Some(json!({"type": "power_lock"}));
+    cloud.call(&operator, "POST", "/v1/nodes/n1/maintenance", hold).await.expect(201);
+    let id = user("system-admin");
+    let get = async |token: &str, path: &str| {
+        let headers = [
+            ("X-Auth-Token", token),
+            ("OpenStack-API-Version", "baremetal 1.109, baremetal-maintenance 1.1"),
+        ];
+        cloud.send(&headers, "GET", path, None).await.body
+    };
+    let by_name = "/apelora/v1/maintenance?author=system-admin";
+    let (history, gate) =
+        ("/v1/nodes/n1/history?detail=true", "/apelora/v1/nodes/n1/gate-check?action=power");
+    for path in ["/v1/nodes/n1/maintenance", by_name, history, "/apelora/v1/audit?actor=system-admin"] {
+        let shown = get(&operator, path).await;
+        assert!(
+            shown.contains(&id) && shown.replace(' ', "").contains("_name\":\"system-admin\""),
+            "{path}: {shown}"
+        );
+    }
+    for path in
+        ["/v1/nodes/n1/maintenance", "/apelora/v1/maintenance", history, gate, "/ui/holds", "/ui/nodes/n1"]
+    {
+        let shown = get(&owner, path).await;
+        assert!(
+            shown.contains("lock") && !shown.contains(&id) && !shown.contains("system-admin"),
+            "{path}: {shown}"
+        );
+    }
+    assert!(!get(&owner, by_name).await.contains("power_lock"), "a search must not reveal the author");
 }

@@ -48,7 +48,7 @@ async fn an_operators_lock_is_released_by_the_operator_or_with_a_note() {
         ("DELETE", format!("/v1/nodes/{node}"), None),
     ] {
         let fault = cloud.call(&ben, method, &door, body).await.expect(403).fault();
-        for part in [made["uuid"].as_str().unwrap(), &user("system-admin"), "--note TEXT"] {
+        for part in [made["uuid"].as_str().unwrap(), "Ask system-admin", "--note TEXT"] {
             assert!(fault.contains(part), "{method} {door}: {part} in {fault}");
         }
     }

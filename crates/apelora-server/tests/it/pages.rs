@@ -52,7 +52,9 @@ async fn the_document() {
     let listed = client::send(lab.address, "GET", "/v1/nodes/n1/maintenance", &latest, None).await;
     let shown = listed.expect(200).json()["maintenance"][0].clone();
     let mut keys: Vec<_> = shown.as_object().unwrap().keys().collect();
-    let mut documented: Vec<_> = entry.as_object().unwrap().keys().collect();
+    // Only a user of Keystone has a name beside the id.
+    let mut documented: Vec<_> =
+        entry.as_object().unwrap().keys().filter(|key| *key != "asserted_by_name").collect();
     keys.sort();
     documented.sort();
     assert_eq!(keys, documented);

@@ -233,8 +233,8 @@ async fn a_higher_hold_evicts_nothing() {
 async fn a_project_has_one_hold_of_a_type_and_so_have_all_operators() {
     let people = People::new().await;
     for (first, second, asserter, project) in [
-        (&people.owner, &people.owner2, user("owner-a-member"), Some(project("owner-a-member"))),
-        (&people.operator, &people.operator2, user("system-admin"), None),
+        (&people.owner, &people.owner2, "owner-a-member", Some(project("owner-a-member"))),
+        (&people.operator, &people.operator2, "system-admin", None),
     ] {
         let entry = people.add(first, "operator_hold").await.expect(201).json();
         let refused = people.add(second, "operator_hold").await.expect(409).fault();

@@ -233,8 +233,8 @@ async fn no_text_of_others_breaks_out_of_its_cell() {
             c => cell.push(c),
         }
     }
-    assert_eq!(cells.len(), 19 * (hostile.len() + 1), "{csv}");
-    let users: BTreeSet<&str> = cells.chunks(19).skip(1).map(|row| row[3].as_str()).collect();
+    assert_eq!(cells.len(), 20 * (hostile.len() + 1), "{csv}");
+    let users: BTreeSet<&str> = cells.chunks(20).skip(1).map(|row| row[3].as_str()).collect();
     for text in hostile {
         let guarded = format!("'{text}");
         let shown = if text.starts_with(['=', '+', '-', '@']) { guarded.as_str() } else { text };

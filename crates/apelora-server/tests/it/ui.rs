@@ -1,5 +1,7 @@
 //! Tests the pages of the web UI: their content, and who may see them.
 
+use apelora_fencing::HolderId;
+use apelora_fencing::worker_report::WorkerReport;
 use apelora_fencing::write::{ObservedMember, OnlineDetails};
 use apelora_server::AuthStrategy;
 use base64::Engine as _;
@@ -10,7 +12,7 @@ use crate::client::{self, HttpResponse};
 use crate::cloud::{Cloud, project};
 use crate::fake_worker::{FakeWorker, report};
 use crate::goldens::user_line;
-use crate::lab::Lab;
+use crate::lab::{Lab, new_id};
 
 /// The header that Chromium sends when a user navigates to a page.
 const BROWSER: (&str, &str) = (
@@ -179,7 +181,7 @@ async fn without_authentication_foreign_sites_can_neither_read_nor_change() {
             get(path, &host).await.expect(200);
         }
     }
-    assert_page(&get("/ui/", "Host: localhost\r\n").await, 200, "Nobody watches the servers");
+    assert_page(&get("/ui/", "Host: localhost\r\n").await, 200, "All nodes are in service.");
 
     lab.node("n1").await;
     let own = format!("http://{}", lab.address);
@@ -230,7 +232,7 @@ async fn browsers_ask_for_the_password() {
     let credentials = format!("Basic {}", STANDARD.encode("alice:wonder"));
     let known = [BROWSER, ("Authorization", credentials.as_str())];
     let page = client::send(lab.address, "GET", "/ui/", &known, None).await;
-    assert_page(&page, 200, "Nobody watches the servers");
+    assert_page(&page, 200, "All nodes are in service.");
     assert!(page.body.contains(">alice<"), "{}", page.body);
     // Documents need no login, and then show neither the navigation nor the verdict.
     let public = open(&lab, "/ui/docs/runbooks/night").await.expect(200).body;
@@ -239,6 +241,7 @@ async fn browsers_ask_for_the_password() {
         let moved = open(&lab, &format!("/ui/docs/{former}")).await.expect(308);
         assert_eq!(moved.header("location"), Some(format!("/ui/docs/{present}").as_str()));
     }
+    lab.store.set_worker_report(HolderId(new_id()), Some(&WorkerReport::default())).await.unwrap();
     let own = client::send(lab.address, "GET", "/ui/docs/runbooks/night", &known, None).await;
     assert_eq!(own.header("cache-control"), Some("no-store"));
     assert!(

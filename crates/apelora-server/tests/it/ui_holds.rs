@@ -71,6 +71,8 @@ async fn a_change_of_a_thousand_nodes_is_released_as_it_was_shown() {
         &["Released 1001 holds. 1000 nodes are back in service. 1 node is still held."],
     );
     assert_eq!(listed(&lab, "reference=CHG-1").await.len(), 1, "the late hold was never shown");
+    // The page of the servers, which only a cluster has, lists the latest events.
+    let _worker = FakeWorker::start(&lab.store).await;
     assert_contains(&open(&lab, "/ui/").await, &["<b>1001 nodes</b>: <bdi>Hold released (CHG-1).", "fan 2"]);
 }
 

@@ -56,16 +56,21 @@ pub(super) struct TlsParameters<'a> {
 impl<'a> TlsParameters<'a> {
     /// Notes a parameter. Returns `false` if it is not about TLS.
     pub(super) fn take(&mut self, engine: Engine, name: &str, value: &'a str) -> bool {
-        let is_on = !["", "0", "f", "false", "n", "no", "none", "off"].contains(&&*value.to_ascii_lowercase());
+        let is_on =
+            !["", "0", "f", "false", "n", "no", "none", "off"].contains(&&*value.to_ascii_lowercase());
         let given = Some(value).filter(|value| !value.is_empty());
         match (engine, name) {
             (_, "sslmode" | "ssl-mode") => self.mode = Some(value),
-            (_, "ssl-ca") | (Engine::Postgres, "sslrootcert" | "ssl-root-cert") | (Engine::MariaDb, "sslca") => {
+            (_, "ssl-ca")
+            | (Engine::Postgres, "sslrootcert" | "ssl-root-cert")
+            | (Engine::MariaDb, "sslca") => {
                 self.authority = given;
             }
             (_, "sslcert" | "ssl-cert") => self.certificate = given,
             (_, "sslkey" | "ssl-key") => self.key = given,
-            (Engine::MariaDb, "ssl_ca") => (self.authority, self.has_python_authority) = (given, given.is_some()),
+            (Engine::MariaDb, "ssl_ca") => {
+                (self.authority, self.has_python_authority) = (given, given.is_some())
+            }
             // The driver cannot read a folder. The system's authorities count instead.
             (Engine::MariaDb, "ssl_capath") => self.has_python_authority |= given.is_some(),
             (Engine::MariaDb, "ssl_cert") => (self.certificate, self.is_required) = (given, given.is_some()),

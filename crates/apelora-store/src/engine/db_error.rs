@@ -76,7 +76,9 @@ impl DbError {
     /// Whether MySQL refused a schema change because the column or index is there already, or is gone already.
     pub(crate) fn is_change_made(&self) -> bool {
         let Some(sqlx::Error::Database(error)) = self.error.downcast_ref() else { return false };
-        error.try_downcast_ref::<MySqlDatabaseError>().is_some_and(|it| matches!(it.number(), 1060 | 1061 | 1091))
+        error
+            .try_downcast_ref::<MySqlDatabaseError>()
+            .is_some_and(|it| matches!(it.number(), 1060 | 1061 | 1091))
     }
 
     /// Whether the same transaction may succeed if it runs again.

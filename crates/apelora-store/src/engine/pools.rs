@@ -55,7 +55,13 @@ impl Pools {
     }
 
     fn conn(&self, driver_conn: DriverConn, timeout: Option<Duration>) -> Conn {
-        Conn::new(driver_conn, self.server.is_mysql, timeout, Arc::clone(&self.columns), Arc::clone(&self.watch))
+        Conn::new(
+            driver_conn,
+            self.server.is_mysql,
+            timeout,
+            Arc::clone(&self.columns),
+            Arc::clone(&self.watch),
+        )
     }
 
     pub(crate) fn watch(&self) -> &WriteWatch {
@@ -171,7 +177,8 @@ impl Pools {
                 ))
             }
             Drivers::MariaDb(pool) => {
-                let options = with_session::<sqlx::MySql>(persistent_pool(1, timeout), session.mariadb(self.server));
+                let options =
+                    with_session::<sqlx::MySql>(persistent_pool(1, timeout), session.mariadb(self.server));
                 self.with_drivers(Drivers::MariaDb(
                     options.connect_lazy_with((*pool.connect_options()).clone()),
                 ))

@@ -66,8 +66,13 @@ impl SessionSettings {
     /// the server. Source: its manual, *Multiplexing*.
     pub(super) fn mariadb(self, server: MySqlServer) -> String {
         let limits = if server.is_mysql {
-            // `Conn::begin` limits idle transactions. The catalogue would show a day-old counter of ids.
-            format!("max_execution_time = {}, information_schema_stats_expiry = 0", self.statement.as_millis())
+            // `Conn::begin` limits idle transactions. The catalogue would show a day-old counter of ids. An
+            // intersection of indexes would sort all rows of an audit query for each page.
+            format!(
+                "max_execution_time = {}, information_schema_stats_expiry = 0, \
+                 optimizer_switch = 'index_merge_intersection=off'",
+                self.statement.as_millis()
+            )
         } else {
             let seconds = self.statement.as_secs_f64();
             format!("idle_transaction_timeout = {IDLE_IN_TRANSACTION_SECS}, max_statement_time = {seconds}")
@@ -110,7 +115,9 @@ mod tests {
     fn only_galera_is_told_to_wait_for_its_other_nodes() {
         let session = SessionSettings::new(Duration::from_secs(1));
         for is_mysql in [false, true] {
-            assert!(session.mariadb(MySqlServer { is_mysql, has_galera: true }).ends_with("wsrep_sync_wait = 7"));
+            assert!(
+                session.mariadb(MySqlServer { is_mysql, has_galera: true }).ends_with("wsrep_sync_wait = 7")
+            );
             assert!(!session.mariadb(MySqlServer { is_mysql, has_galera: false }).contains("wsrep"));
         }
     }

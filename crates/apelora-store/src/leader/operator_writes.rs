@@ -328,7 +328,7 @@ impl RetryableWrite for StoreConfirmation<'_> {
             let summary = match event.action {
                 AuditAction::Fenced => fenced_summary(name, ProofKind::Person),
                 AuditAction::DoubleRunEnded => audit_rows::summary(event),
-                _ => format!("{} confirms that {name} is off.", actor.user),
+                _ => format!("{} confirms that {name} is off.", actor.label()),
             };
             let mut evidence = evidence.clone();
             evidence["proof"] = proof_id.to_string().into();
@@ -423,17 +423,17 @@ impl RetryableWrite for ClearBlock<'_> {
         let summary = match block {
             MemberFlag::Distrusted => {
                 member::clear_distrust(&mut tx, name).await?;
-                format!("{} trusts the BMC map's entry of {name} again.", actor.user)
+                format!("{} trusts the BMC map's entry of {name} again.", actor.label())
             }
             MemberFlag::DoubleRun => {
                 member::clear_double_run(&mut tx, name, stored.model.checked_return).await?;
-                format!("{} says that {name} runs none of the instances that were moved away.", actor.user)
+                format!("{} says that {name} runs none of the instances that were moved away.", actor.label())
             }
             MemberFlag::Booting => {
                 if block.is_set(stored) || !stored.model.online {
                     member::set_boot(&mut tx, name, Boot::Over).await?;
                 }
-                format!("{} says that {name} hangs and does not boot: it may be switched off.", actor.user)
+                format!("{} says that {name} hangs and does not boot: it may be switched off.", actor.label())
             }
         };
         let evidence = json!({ "reason": reason }).to_string();

@@ -53,7 +53,7 @@ impl Store {
         })
     }
 
-    /// Replaces a worker's report about itself. `None` deletes it. The worker needs no leader lease.
+    /// Replaces a worker's report about itself. `None` withdraws it. The worker needs no leader lease.
     pub fn set_worker_report<'a>(
         &'a self,
         holder: HolderId,
@@ -63,9 +63,13 @@ impl Store {
             let mut conn = self.pools().writer(Some(TIMEOUT)).await?;
             let (now, holder) = (conn.engine().now(self.clock_offset()), holder.0.to_string());
             let Some(report) = report else {
-                let is_gone =
-                    Expr::col("holder").eq(holder).or(Expr::col("at").lt(now.sub(micros(KEPT_FOR))));
-                conn.execute(&Query::delete().from_table(TABLE).and_where(is_gone).to_owned()).await?;
+                // Its own row stays, as an outdated one, for `has_had_worker`.
+                let is_own = || Expr::col("holder").eq(holder.as_str());
+                let withdraw = Query::update().table(TABLE).value("at", 0_i64).and_where(is_own()).take();
+                if conn.execute(&withdraw).await? > 0 {
+                    let is_gone = is_own().not().and(Expr::col("at").lt(now.sub(micros(KEPT_FOR))));
+                    conn.execute(&Query::delete().from_table(TABLE).and_where(is_gone).to_owned()).await?;
+                }
                 return Ok(());
             };
             let report =
@@ -75,6 +79,14 @@ impl Store {
             insert.on_conflict(OnConflict::column("holder").update_columns(["at", "report"]).to_owned());
             conn.execute(&insert).await?;
             Ok(())
+        })
+    }
+
+    /// Whether any worker has ever reported to this database.
+    pub fn has_had_worker(&self) -> BoxFuture<'_, Result<bool, StoreError>> {
+        Box::pin(async move {
+            let select = Query::select().column("holder").from(TABLE).limit(1).take();
+            Ok(!self.reader().await?.fetch_texts(&select).await?.is_empty())
         })
     }
 

@@ -5,6 +5,7 @@ use sha2::{Digest as _, Sha256};
 use super::table_sql::create_tables;
 use super::{
     compatibility, core_tables, fencing_tables, former_nodes, hold_tables, message_tables, sharing_tables,
+    user_table,
 };
 use crate::Engine;
 use crate::engine::Sql;
@@ -152,6 +153,7 @@ pub(super) const MIGRATIONS: &[Migration] = &[
         usable_from: 14,
         statements: sharing_tables::create,
     },
+    Migration { version: 17, name: "the names of users", usable_from: 14, statements: user_table::create },
 ];
 
 /// The first schema version with the table `node_maintenance`. The migrations before it create Ironic's tables.
@@ -245,6 +247,7 @@ mod tests {
             "33b891660197",
             "6e1ca15c9d0f",
             "8cf586c3ffe3",
+            "6f26800261da",
         ];
         let present: Vec<_> =
             MIGRATIONS.iter().map(|migration| migration.checksum()[..12].to_owned()).collect();

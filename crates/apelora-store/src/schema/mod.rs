@@ -13,6 +13,7 @@ mod mysql;
 mod sharing_tables;
 mod table_sql;
 mod upgrade;
+mod user_table;
 
 pub(crate) use compatibility::{UNFINISHED_COPY, status};
 pub(crate) use core_tables::MAINTENANCE_INDEX;

@@ -1,13 +1,15 @@
 //! The audit trail, table `apelora_audit`. Rows are never updated, and are deleted only when their retention
 //! period ends.
 
+use std::collections::BTreeMap;
+
 use apelora_fencing::write::RecordOutcome;
-use apelora_maintenance::{AuditEvent, Authority, Scope, json};
+use apelora_maintenance::{AuditEvent, Authority, MaintenanceAction, Scope, json};
 use sea_query::{Expr, ExprTrait, Query, SelectStatement};
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
-use super::{CHUNK_SIZE, audit_by_time};
+use super::{CHUNK_SIZE, audit_by_time, user};
 use crate::engine::{Conn, DbError, ErrorClass, after_marker};
 use crate::{AuditQuery, AuditRecord, CellKind, Direction, Engine};
 
@@ -49,6 +51,7 @@ pub const AUDIT_ACTIONS: &[&str] = &[
     "maintenance.released",
     "node.deleted",
     "node.deletion_requested",
+    "node.request_refused",
     "notify.target.added",
     "notify.target.removed",
     "notify.target.tested",
@@ -79,6 +82,7 @@ pub(crate) struct NewAuditRow {
     pub(crate) uuid: Uuid,
     pub(crate) at: PrimitiveDateTime,
     pub(crate) user: String,
+    pub(crate) user_name: Option<String>,
     pub(crate) project: String,
     pub(crate) scope: &'static str,
     pub(crate) epoch: Option<i64>,
@@ -101,6 +105,7 @@ impl NewAuditRow {
             uuid,
             at,
             user: actor.user.clone(),
+            user_name: actor.name.clone(),
             project: actor.project.clone(),
             scope: actor.scope.map_or("", Scope::as_str),
             epoch: None,
@@ -120,7 +125,9 @@ impl NewAuditRow {
 /// Inserts audit rows for changes of maintenance entries.
 pub(crate) async fn insert(conn: &mut Conn, events: &[AuditEvent]) -> Result<(), DbError> {
     let row = |e: &AuditEvent| {
+        let is_refusal = e.action == MaintenanceAction::RequestRefused;
         Ok(NewAuditRow {
+            outcome: if is_refusal { RecordOutcome::Refused } else { RecordOutcome::Success },
             node_uuid: Some(e.node_uuid.clone()),
             node_name: e.node_name.clone(),
             summary: e.summary.clone(),
@@ -132,8 +139,13 @@ pub(crate) async fn insert(conn: &mut Conn, events: &[AuditEvent]) -> Result<(),
     insert_rows(conn, rows).await
 }
 
-/// Inserts audit rows.
+/// Inserts audit rows, and stores the names of their users.
 pub(crate) async fn insert_rows(conn: &mut Conn, rows: Vec<NewAuditRow>) -> Result<(), DbError> {
+    let names: BTreeMap<_, _> =
+        rows.iter().filter_map(|row| Some((&row.user, row.user_name.as_ref()?))).collect();
+    for (id, name) in names {
+        user::remember(conn, id, name).await?;
+    }
     let mut rows = rows.into_iter().peekable();
     while rows.peek().is_some() {
         let mut insert = Query::insert();
@@ -234,12 +246,13 @@ pub(super) async fn read_page(
 ) -> Result<Vec<AuditRecord>, DbError> {
     let select = select_page(conn.engine(), query, last);
     let rows = conn.fetch_rows(TABLE, &select, &COLUMNS.map(|(_, kind)| kind)).await?;
-    rows.map(|mut row| {
+    let records = rows.map(|mut row| {
         Ok(AuditRecord {
             seq: row.int()?,
             uuid: row.text()?,
             at: row.time()?,
             user: row.text()?,
+            user_name: None,
             project: row.text()?,
             scope: row.text()?.into(),
             epoch: row.opt_int(),
@@ -253,6 +266,11 @@ pub(super) async fn read_page(
             summary: row.text()?,
             evidence: row.text()?,
         })
-    })
-    .collect()
+    });
+    let mut records = records.collect::<Result<Vec<_>, DbError>>()?;
+    let names = user::names(conn, records.iter().map(|record| record.user.as_str()).collect()).await?;
+    for record in &mut records {
+        record.user_name = names.get(&record.user).cloned();
+    }
+    Ok(records)
 }

@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 
 use apelora_maintenance::{Entry, LockedNode, Plan, entry_types};
-use sea_query::{Expr, ExprTrait, Func, Order, Query, SimpleExpr};
+use sea_query::{Expr, ExprTrait, Func, Order, Query, SelectStatement, SimpleExpr};
 use time::PrimitiveDateTime;
 
-use super::{CHUNK_SIZE, RowReader};
+use super::{CHUNK_SIZE, RowReader, user};
 use crate::engine::{Conn, DbError, ErrorClass};
 use crate::{CellKind, NodeRow};
 
@@ -28,6 +28,16 @@ pub(super) const COLUMNS: [(&str, CellKind); 9] = [
     ("reference", CellKind::Text),
 ];
 
+/// Makes `select` read what [`parse_entry`] needs from `table`. Returns `before`, followed by the kinds of these cells.
+pub(super) fn select_entry(
+    select: &mut SelectStatement,
+    table: &'static str,
+    before: &[CellKind],
+) -> Vec<CellKind> {
+    select.columns(COLUMNS.map(|(name, _)| (table, name))).expr(user::name_in(table, "asserted_by"));
+    [before, &COLUMNS.map(|(_, kind)| kind), &[CellKind::Text]].concat()
+}
+
 pub(super) fn parse_entry(mut row: RowReader) -> Result<Entry, DbError> {
     Ok(Entry {
         uuid: row.uuid()?,
@@ -39,6 +49,7 @@ pub(super) fn parse_entry(mut row: RowReader) -> Result<Entry, DbError> {
         asserted_at: row.time()?,
         extra: row.opt_text(),
         reference: row.text()?,
+        asserted_by_name: row.opt_text(),
     })
 }
 
@@ -86,10 +97,9 @@ pub(crate) async fn read_for_nodes(
     conn: &mut Conn,
     ids: &[i64],
 ) -> Result<HashMap<i64, ActiveEntries>, DbError> {
-    let mut kinds = vec![CellKind::Int, CellKind::Bool];
-    kinds.extend(COLUMNS.map(|(_, kind)| kind));
     let mut select = Query::select();
-    select.columns(["node_id", "flag_cleared"]).columns(COLUMNS.map(|(name, _)| name)).from(TABLE);
+    select.columns(["node_id", "flag_cleared"]).from(TABLE);
+    let kinds = select_entry(&mut select, TABLE, &[CellKind::Int, CellKind::Bool]);
     select
         .and_where(Expr::col("node_id").is_in(ids.iter().copied()))
         .order_by("asserted_at", Order::Asc)

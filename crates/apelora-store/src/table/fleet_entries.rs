@@ -6,8 +6,8 @@ use apelora_maintenance::Scope;
 use sea_query::{Cond, Expr, ExprTrait, Order, Query, SelectStatement};
 use time::PrimitiveDateTime;
 
-use super::entry::{self, COLUMNS, parse_entry};
-use super::{CHUNK_SIZE, window};
+use super::entry::{self, parse_entry, select_entry};
+use super::{CHUNK_SIZE, user, window};
 use crate::engine::{Conn, DbError};
 use crate::{CellKind, EntryCount, EntryNode, EntryQuery, EntryWithNode};
 
@@ -82,9 +82,11 @@ fn select_keys(query: &EntryQuery) -> SelectStatement {
     if query.below_system {
         select.and_where(Expr::col((table, "scope")).ne(Scope::System.as_str()));
     }
-    for (column, value) in
-        [("type", &query.entry_type), ("reference", &query.reference), ("asserted_by", &query.author)]
-    {
+    if let Some(author) = query.author.as_deref() {
+        let by_name = user::name_in(table, "asserted_by").eq(author);
+        select.and_where(Expr::col((table, "asserted_by")).eq(author).or(by_name));
+    }
+    for (column, value) in [("type", &query.entry_type), ("reference", &query.reference)] {
         select.and_where_option(value.as_deref().map(|value| Expr::col((table, column)).eq(value)));
     }
     select
@@ -96,14 +98,12 @@ async fn read(conn: &mut Conn, query: &EntryQuery, ids: &[i64]) -> Result<Vec<En
     let mut select = select_sorted(query);
     select
         .columns(NODE_COLUMNS.map(|name| (NODES, name)))
-        .columns(COLUMNS.map(|(name, _)| (table, name)))
         .inner_join(NODES, Expr::col((NODES, "id")).equals((table, "node_id")))
         .and_where(Expr::col((table, "id")).is_in(ids.iter().copied()));
     if query.planned {
         select.and_where(Expr::col((NODES, "uuid")).equals((table, "node_uuid")));
     }
-    let mut kinds = NODE_COLUMNS.map(|_| CellKind::Text).to_vec();
-    kinds.extend(COLUMNS.map(|(_, kind)| kind));
+    let kinds = select_entry(&mut select, table, &NODE_COLUMNS.map(|_| CellKind::Text));
     let rows = conn.fetch_rows(table, &select, &kinds).await?;
     let entries = rows.map(|mut row| {
         let node = EntryNode {
@@ -115,6 +115,33 @@ async fn read(conn: &mut Conn, query: &EntryQuery, ids: &[i64]) -> Result<Vec<En
         Ok(EntryWithNode { node, entry: parse_entry(row)? })
     });
     entries.collect()
+}
+
+/// Reads the running windows that end at `latest` or earlier.
+pub(crate) async fn ending_windows(
+    conn: &mut Conn,
+    latest: PrimitiveDateTime,
+) -> Result<Vec<EntryWithNode>, DbError> {
+    let keys =
+        Query::select().column("id").from(entry::TABLE).and_where(Expr::col("ends_at").lte(latest)).take();
+    let mut windows = Vec::new();
+    for ids in conn.fetch_ints(entry::TABLE, &keys).await?.chunks(CHUNK_SIZE) {
+        windows.extend(read(conn, &EntryQuery::default(), ids).await?);
+    }
+    Ok(windows)
+}
+
+/// Counts the nodes that have an entry, and the planned windows.
+pub(crate) async fn count_nodes_and_plans(conn: &mut Conn) -> Result<(u64, u64), DbError> {
+    let nodes = Query::select().expr(Expr::col("node_id").count_distinct()).from(entry::TABLE).take();
+    let planned = Query::select()
+        .expr(Expr::col((window::TABLE, "id")).count())
+        .from(window::TABLE)
+        .inner_join(NODES, Expr::col((NODES, "id")).equals((window::TABLE, "node_id")))
+        .take();
+    let select = Query::select().expr(nodes).expr(planned).take();
+    let mut rows = conn.fetch_rows(entry::TABLE, &select, &[CellKind::Int, CellKind::Int]).await?;
+    rows.next().map_or(Ok((0, 0)), |mut row| Ok((row.count()?, row.count()?)))
 }
 
 /// Counts the active entries by type and scope.
@@ -147,12 +174,10 @@ pub(crate) async fn counts(conn: &mut Conn, now: PrimitiveDateTime) -> Result<Ve
 
 /// Counts the overdue entries by type and scope. It skips rows that it cannot read.
 async fn overdue(conn: &mut Conn, now: PrimitiveDateTime) -> Result<HashMap<(String, String), i64>, DbError> {
-    let select = Query::select()
-        .columns(COLUMNS.map(|(name, _)| name))
-        .from(entry::TABLE)
-        .and_where(conn.engine().contains("extra", "until"))
-        .take();
-    let rows = conn.fetch_rows(entry::TABLE, &select, &COLUMNS.map(|(_, kind)| kind)).await?;
+    let mut select =
+        Query::select().from(entry::TABLE).and_where(conn.engine().contains("extra", "until")).take();
+    let kinds = select_entry(&mut select, entry::TABLE, &[]);
+    let rows = conn.fetch_rows(entry::TABLE, &select, &kinds).await?;
     let mut counts = HashMap::new();
     for entry in rows.filter_map(|row| parse_entry(row).ok()).filter(|entry| entry.is_overdue(now)) {
         *counts.entry((entry.entry_type, entry.scope.as_str().to_owned())).or_default() += 1;

@@ -8,8 +8,8 @@ use apelora_maintenance::{HistoryEvent, Scope};
 use sea_query::{Expr, ExprTrait, Order, Query, SelectStatement};
 use time::PrimitiveDateTime;
 
-use super::CHUNK_SIZE;
 use super::paging::{Position, SortKey, paginate};
+use super::{CHUNK_SIZE, user};
 use crate::engine::{Conn, DbError};
 use crate::optional_columns::AbsentColumns;
 use crate::{Cell, CellKind, HistoryColumn, HistoryQuery, HistoryRecord};
@@ -117,6 +117,7 @@ async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<HistoryR
                 severity: row.opt_text(),
                 event: row.opt_text(),
                 user: row.opt_text(),
+                user_name: None,
                 project: row.opt_text(),
                 state: row.opt_text(),
                 target_provision_state: row.opt_text(),
@@ -126,7 +127,10 @@ async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<HistoryR
         })
         .collect::<Result<Vec<_>, DbError>>()?;
     let authors = author_scopes(conn, &records).await?;
+    let names =
+        user::names(conn, records.iter().filter_map(|record| record.user.as_deref()).collect()).await?;
     for record in &mut records {
+        record.user_name = record.user.as_ref().and_then(|id| names.get(id)).cloned();
         record.author_visible_from = authors.get(&record.uuid).copied();
     }
     Ok(records)

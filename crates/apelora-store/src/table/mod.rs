@@ -10,6 +10,7 @@ pub(crate) mod microversion_pin;
 pub(crate) mod node;
 pub(crate) mod paging;
 mod row_reader;
+pub(crate) mod user;
 pub(crate) mod window;
 
 pub(crate) use row_reader::RowReader;

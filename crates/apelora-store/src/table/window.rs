@@ -30,16 +30,14 @@ impl PlannedWindow {
 
 /// Reads the planned windows of several nodes, the earliest first.
 pub(crate) async fn read_for_nodes(conn: &mut Conn, ids: &[i64]) -> Result<Vec<PlannedWindow>, DbError> {
-    let mut kinds = vec![CellKind::Int, CellKind::Text, CellKind::Text];
-    kinds.extend(COLUMNS.map(|(_, kind)| kind));
-    let select = Query::select()
+    let mut select = Query::select()
         .columns(["node_id", "node_uuid", "node_name"])
-        .columns(COLUMNS.map(|(name, _)| name))
         .from(TABLE)
         .and_where(Expr::col("node_id").is_in(ids.iter().copied()))
         .order_by("starts_at", Order::Asc)
         .order_by("id", Order::Asc)
         .take();
+    let kinds = entry::select_entry(&mut select, TABLE, &[CellKind::Int, CellKind::Text, CellKind::Text]);
     let rows = conn.fetch_rows(TABLE, &select, &kinds).await?;
     rows.map(|mut row| {
         let node_id = row.int()?;

@@ -1,5 +1,6 @@
 //! Tests of unanswered and refused commits: the reported result must match the database.
 
+use std::sync::Mutex;
 use std::time::Duration;
 
 use apelora_lab::proxy::{CommitFault, Mode};
@@ -244,6 +245,46 @@ async fn a_request_is_answered_by_its_deadline() {
         proxy.set(Mode::Forward);
         let node = direct.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
         assert_eq!(node.entries[0].reason.as_deref(), Some("before"));
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_frozen_process_loses_its_locks() {
+    on_every_engine(|lab| async move {
+        if has_no_network(&lab) {
+            return;
+        }
+        let store = lab.store().await;
+        let uuid = make_node(&store, "n1").await;
+        let (has_locked, locked) = std::sync::mpsc::channel();
+        let (thaw, thawed) = std::sync::mpsc::channel::<()>();
+        let (config, key) = (lab.config.clone(), by_uuid(&uuid));
+        // A runtime of its own, so that no timer of it runs while it is frozen.
+        let frozen = std::thread::spawn(move || {
+            tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+                let (store, stamp, thawed) =
+                    (Store::connect(&config).await.unwrap(), stamp(), Mutex::new(thawed));
+                let change = store.change_node(&key, &stamp, |node| {
+                    has_locked.send(()).unwrap();
+                    let _ = thawed.lock().unwrap().recv();
+                    plan(&add("operator_hold", None), &node.node, &system(), &mut |_| true, &stamp)
+                        .map(NodeChange::from)
+                });
+                change.await.is_ok()
+            })
+        });
+        locked.recv().unwrap();
+        let mut refusals = 0;
+        while operate(&store, &uuid, &set("after"), &system(), &stamp()).await.is_err() {
+            refusals += 1;
+            assert!(refusals < 8, "the lock stays");
+        }
+        drop(thaw);
+        let was_repeated = frozen.join().unwrap();
+        let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
+        assert_invariants(&node);
+        assert_eq!(node.entries.len(), 1 + usize::from(was_repeated));
     })
     .await;
 }

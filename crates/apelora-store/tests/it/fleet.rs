@@ -2,7 +2,7 @@
 
 use apelora_store::{Engine, EntryQuery, EntryWithNode, Store};
 
-use crate::lab::{Lab, on_every_engine};
+use crate::lab::{Lab, numbers, on_every_engine};
 
 /// Returns a page of entries, of which every one is accepted.
 pub async fn all_entries(store: &Store, query: &EntryQuery) -> Vec<EntryWithNode> {
@@ -36,7 +36,7 @@ async fn seed(lab: &Lab) {
             "(WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < 13000) SELECT i FROM s) AS t"
         }
         Engine::Postgres => "generate_series(1, 13000) AS t(i)",
-        Engine::MariaDb => "(SELECT seq AS i FROM seq_1_to_13000) AS t",
+        Engine::MariaDb => &numbers(13_000),
     };
     let (uuid, time) = match lab.engine {
         Engine::MariaDb => ("concat(10000000 + i, '-0000-4000-8000-000000000000')", ""),

@@ -111,6 +111,11 @@ impl Lab {
         execute(self.engine, &self.url, statement).await
     }
 
+    /// Whether the server behind MariaDB's URL is MySQL.
+    pub async fn is_mysql(&self) -> bool {
+        self.engine == Engine::MariaDb && !self.texts("SELECT VERSION()").await[0].contains("MariaDB")
+    }
+
     /// Binds every stored member to the node of the same name, as the BMC map would.
     pub async fn bind_members(&self) {
         self.sql(
@@ -221,7 +226,7 @@ pub fn system() -> Authority {
 }
 
 pub fn authority(scope: Scope, user: &str, project: &str) -> Authority {
-    Authority { scope: Some(scope), user: user.to_owned(), project: project.to_owned() }
+    Authority { scope: Some(scope), user: user.to_owned(), name: None, project: project.to_owned() }
 }
 
 pub fn add(entry_type: &str, reason: Option<&str>) -> Operation {
@@ -279,4 +284,18 @@ pub fn assert_invariants(node: &LockedNode) {
     let mut sorted = entries.clone();
     sorted.sort_by_key(|e: &Entry| e.asserted_at);
     assert_eq!(&sorted, entries);
+}
+
+/// The table `t` with the column `i`, which counts from 1. MariaDB and MySQL both understand it.
+pub fn numbers(last: impl std::fmt::Display) -> String {
+    format!("JSON_TABLE(CONCAT('[', REPEAT('0,', {last} - 1), '0]'), '$[*]' COLUMNS (i FOR ORDINALITY)) AS t")
+}
+
+/// MySQL's plan also says when it does not sort, and has one line for each item of a list.
+pub fn as_mariadb(plan: &str) -> String {
+    if !plan.contains("\"using_filesort\"") {
+        return plan.to_owned();
+    }
+    let plan = plan.replace("\"using_filesort\": false", "");
+    plan.split_whitespace().collect::<Vec<_>>().join(" ").replace("[ ", "[").replace(" ]", "]")
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_maintenance::Operation;
+use apelora_maintenance::{HoldChange, Operation};
 use apelora_store::{Announcement, AttemptResult, Claim, QueuedMessage, Store, StoredTarget, TargetSettings};
 use futures_util::future::join_all;
 
@@ -139,7 +139,9 @@ async fn hold_events_are_stored_only_for_a_listener_and_end_with_their_message()
             let stored = store.announcer_state(100).await.unwrap().hold_events;
             stored
                 .into_iter()
-                .map(|stored| (stored.event.released, stored.event.entry_type))
+                .map(|stored| {
+                    (stored.event.change == HoldChange::Entry { released: true }, stored.event.entry_type)
+                })
                 .collect::<Vec<_>>()
         };
         let node = make_node(&store, "n1").await;

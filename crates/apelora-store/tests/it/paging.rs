@@ -7,7 +7,7 @@ use apelora_store::{
     NodeRow, Store, StoreError,
 };
 
-use crate::lab::{Lab, id, make_node_with, on_every_engine, operate, set, stamp_after, system};
+use crate::lab::{Lab, as_mariadb, id, make_node_with, on_every_engine, operate, set, stamp_after, system};
 
 const NODES: usize = 5_000;
 
@@ -164,8 +164,11 @@ async fn filters_of_indexed_columns_use_their_indexes() {
                 (Engine::Sqlite, Some(column)) => format!("({column}=?)"),
                 _ => index.to_owned(),
             };
-            // MariaDB reads unique indexes while it plans, and finds no row.
-            let is_used = plan.contains(&index) || plan.contains("after reading const tables");
+            // MariaDB and MySQL read unique indexes while they plan, and find no row.
+            let is_read = ["after reading const tables", "no matching row in const table"]
+                .iter()
+                .any(|text| plan.contains(text));
+            let is_used = plan.contains(&index) || is_read;
             assert!(is_used, "{}: {index} for {:?}:\n{plan}", lab.engine, query.filters);
         }
         // The default list uses the primary key, so a late page is as fast as the first.
@@ -173,7 +176,7 @@ async fn filters_of_indexed_columns_use_their_indexes() {
         let deep = all[all.len() - 200].text(NodeColumn::Uuid).unwrap().to_owned();
         for marker in [None, Some(deep)] {
             let query = NodeQuery { marker: marker.clone(), ..NodeQuery::new(&[NodeColumn::Uuid], 100) };
-            let plan = store.explain(&query).await.unwrap();
+            let plan = as_mariadb(&store.explain(&query).await.unwrap());
             let sorts = ["Sort", "TEMP B-TREE", "filesort"].iter().any(|keyword| plan.contains(keyword));
             let seeks = match lab.engine {
                 Engine::Sqlite => plan.contains("SEARCH nodes USING INTEGER PRIMARY KEY (rowid>?)"),

@@ -6,8 +6,8 @@ use time::Duration;
 use tokio::task::JoinSet;
 
 use crate::lab::{
-    Lab, START, add, assert_invariants, by_uuid, make_node, on_every_engine, operate, set, stamp_after,
-    stamp_at, system,
+    Lab, START, add, assert_invariants, by_uuid, make_node, numbers, on_every_engine, operate, set,
+    stamp_after, stamp_at, system,
 };
 
 async fn repair(store: &Store) -> BackfillReport {
@@ -160,7 +160,7 @@ async fn the_search_uses_indexes() {
                                SELECT i FROM s) AS t"
             }
             Engine::Postgres => "generate_series(1, 5000) AS t(i)",
-            Engine::MariaDb => "(SELECT seq AS i FROM seq_1_to_5000) AS t",
+            Engine::MariaDb => &numbers(5_000),
         };
         lab.sql(&format!(
             "INSERT INTO nodes (uuid, driver, maintenance, conductor_group, protected, extra) \

@@ -103,7 +103,7 @@ async fn upgrades_at_once_make_the_schema_once() {
             assert!(result.unwrap().usable);
         }
         assert_eq!(catalogue(&lab).await, catalogue(&fresh).await);
-        assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_migration WHERE checksum IS NOT NULL").await, 16);
+        assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_migration WHERE checksum IS NOT NULL").await, 17);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_pin").await, 1);
         fresh.remove().await;
     })
@@ -295,7 +295,7 @@ async fn contract_a_database_of_the_reference_is_adopted_untouched() {
             let filters = vec![NodeFilter::Equals(column, "held".into())];
             let query = NodeQuery { filters, ..NodeQuery::new(&[NodeColumn::Id], 10) };
             let plan = store.explain(&query).await.unwrap();
-            let is_used = plan.contains("INDEX ") || plan.contains("\"key\"") || plan.contains("const tables");
+            let is_used = plan.contains("INDEX ") || plan.contains("\"key\"") || plan.contains("const table");
             assert!(is_used && !plan.contains("SCAN"), "{column}: {plan}");
         }
 
@@ -403,6 +403,20 @@ async fn a_server_is_reached_by_tls_when_the_url_says_so() {
         let refused = connect(verify).await.unwrap_err();
         assert!(matches!(refused, ConnectError::Unreachable { .. }), "{refused:?}");
         connect(&format!("{verify}&{ca}={certificate}")).await.unwrap().ping().await.unwrap();
+        // Naming an authority is enough to have it checked.
+        let wrong = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&wrong, rcgen::generate_simple_self_signed(["other".to_owned()]).unwrap().cert.pem())
+            .unwrap();
+        let names = if lab.engine == Engine::Postgres {
+            &[ca][..]
+        } else {
+            &[ca, "ssl_ca", "ssl_verify_cert=true&ssl_ca"]
+        };
+        for name in names {
+            connect(&format!("{name}={certificate}")).await.unwrap().ping().await.unwrap();
+            let refused = connect(&format!("{name}={}", wrong.path().display())).await.unwrap_err();
+            assert!(format!("{refused:?}").contains("certificate"), "{name}: {refused:?}");
+        }
     })
     .await;
 }

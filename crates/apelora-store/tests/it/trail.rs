@@ -6,7 +6,7 @@ use apelora_store::{AuditQuery, AuditRecord, Direction, Engine, Store};
 use time::macros::datetime;
 use time::{Duration, PrimitiveDateTime};
 
-use crate::lab::{Lab, on_engine, on_every_engine};
+use crate::lab::{Lab, as_mariadb, numbers, on_engine, on_every_engine};
 
 /// Inserts one year's worth of audit rows.
 ///
@@ -19,7 +19,7 @@ async fn seed(lab: &Lab, rows: i64) {
             "(WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < {rows}) SELECT i FROM s) AS t"
         ),
         Engine::Postgres => format!("generate_series(1, {rows}) AS t(i)"),
-        Engine::MariaDb => format!("(SELECT seq AS i FROM seq_1_to_{rows}) AS t"),
+        Engine::MariaDb => numbers(rows),
     };
     let hex = |number: &str| match lab.engine {
         Engine::Sqlite => format!("printf('%08x', {number})"),
@@ -149,6 +149,7 @@ const COMBINED_FILTERS: [&[Filter]; 5] = [
 
 /// Asserts that the query plan uses the filtered column's index to find the page, without sorting.
 fn assert_seeks(engine: Engine, plan: &str, (column, wanted): Filter, after: Option<i64>) {
+    let plan = &as_mariadb(plan);
     let end = if engine == Engine::Postgres { "seq_idx" } else { "idx" };
     let index = format!("apelora_audit_{column}_{end}");
     let context = || format!("{engine}: {column}={wanted} after {after:?}:\n{plan}");
@@ -299,7 +300,7 @@ async fn a_range_of_time_is_found_in_its_index_and_read_without_sorting() {
             let query = AuditQuery { from, until, ..query(&[], direction, Some(10_200)) };
             let bounds = store.explain_audit_range(&query).await.unwrap();
             assert!(bounds.contains("apelora_audit_at_idx") && !bounds.contains("pkey"), "{bounds}");
-            let page = store.explain_audit(&query).await.unwrap();
+            let page = as_mariadb(&store.explain_audit(&query).await.unwrap());
             let detours = ["apelora_audit_at_idx", "Sort", "TEMP B-TREE", "filesort", "SCAN", "Seq Scan"];
             assert!(!detours.iter().any(|marker| page.contains(marker)), "{page}");
         }

@@ -189,7 +189,7 @@ impl DatabaseReader for StoreDatabase {
 fn power_lock(entry: &Entry) -> PowerLock {
     let since = entry.asserted_at.assume_utc().unix_timestamp();
     PowerLock {
-        set_by: entry.asserted_by.clone(),
+        set_by: entry.author().to_owned(),
         reason: entry.reason.clone(),
         since: Duration::from_secs(u64::try_from(since).unwrap_or_default()),
     }

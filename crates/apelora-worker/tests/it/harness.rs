@@ -126,7 +126,7 @@ pub(crate) fn new_id() -> Uuid {
 }
 
 fn operator() -> Authority {
-    Authority { scope: Some(Scope::System), user: "anna".into(), project: "ops".into() }
+    Authority { scope: Some(Scope::System), user: "anna".into(), name: None, project: "ops".into() }
 }
 
 fn stamp() -> Stamp {

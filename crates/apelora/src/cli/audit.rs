@@ -28,7 +28,7 @@ pub(crate) struct AuditListArgs {
     /// Only rows with this outcome
     #[arg(long, value_name = "OUTCOME", value_parser = ["success", "failed", "refused"])]
     pub(crate) outcome: Option<String>,
-    /// Only actions of this user
+    /// Only actions of the user with this name or id
     #[arg(long, value_name = "USER")]
     pub(crate) actor: Option<String>,
     /// Only rows about maintenance entries of this type

@@ -65,6 +65,7 @@ const EXAMPLES: &[(&str, &str)] = &[
         "Hold a rack for four hours from Saturday night on",
         "node maintenance add --nodes-from rack12.txt --type scheduled_window --ref CHG-2212 --from \"Sat 22:00\" --until 4h",
     ),
+    ("Postpone the windows of a change", "node maintenance move --ref CHG-2212 --from \"Sun 22:00\""),
     ("Which windows are planned?", "node maintenance list --planned"),
     ("Which holds may be forgotten?", "node maintenance list --older-than 90d"),
     ("Release all holds of a node", "node maintenance remove n1 --all"),

@@ -7,6 +7,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Map, Value};
 use time::Duration;
+use uuid::Uuid;
 
 use super::ClientArgs;
 use crate::human_time::parse_duration;
@@ -40,6 +41,8 @@ pub(crate) enum MaintenanceCommand {
     ///
     /// Run it again to amend your own power lock, window or hold with a reference.
     Add(MaintenanceAddArgs),
+    /// Give your window other times, on one node or on many.
+    Move(MaintenanceMoveArgs),
     /// List the active entries or the planned windows of a node, or of all nodes.
     List(MaintenanceListArgs),
     /// Release entries and cancel planned windows, on one node or on many.
@@ -221,6 +224,34 @@ fn type_help() -> String {
     format!("Type of the entry: {types}. Only a power_lock prevents Apelora from switching the server off")
 }
 
+/// Options of `node maintenance move`.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("times").args(["from", "until"]).multiple(true).required(true)))]
+pub(crate) struct MaintenanceMoveArgs {
+    /// Names or UUIDs of the nodes
+    #[arg(value_name = "NODE")]
+    pub(crate) nodes: Vec<String>,
+    #[command(flatten)]
+    pub(crate) selection: NodeSelectionArgs,
+    /// Move the windows with this reference. Without nodes: on all nodes
+    #[arg(long = "ref", value_name = "REF", value_parser = parse_reference)]
+    pub(crate) reference: Option<String>,
+    /// Move this window, if a node has several
+    #[arg(long, value_name = "UUID")]
+    pub(crate) window: Option<Uuid>,
+    /// New start, such as "Sat 22:00". Without --until, the window keeps its length
+    #[arg(long, value_name = "TIME")]
+    pub(crate) from: Option<String>,
+    /// New end, as a time or as a duration from the start. If the window has started, from now
+    #[arg(long, value_name = "TIME")]
+    pub(crate) until: Option<String>,
+    /// Only show what would happen on each node
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) common: ClientArgs,
+}
+
 /// Options of `node maintenance list`.
 #[derive(Debug, Args)]
 pub(crate) struct MaintenanceListArgs {
@@ -242,7 +273,7 @@ pub(crate) struct MaintenanceListArgs {
 /// Selects entries by their fields.
 #[derive(Debug, Args)]
 pub(crate) struct EntryFilterArgs {
-    /// Only entries of this user. With Keystone, give the user's id
+    /// Only entries of the user with this name or id
     #[arg(long, value_name = "USER")]
     pub(crate) author: Option<String>,
     /// Only entries that are older than this, such as 90d or 12h
@@ -290,6 +321,9 @@ pub(crate) struct MaintenanceRemoveArgs {
     /// Why it is right to release a legal hold, or another person's power lock. It is written to the audit trail
     #[arg(long, value_name = "TEXT", conflicts_with = "all")]
     pub(crate) note: Option<String>,
+    /// Do not ask on a terminal before --ref ends the holds of several people
+    #[arg(long, short)]
+    pub(crate) yes: bool,
     /// Only show what would happen on each node
     #[arg(long)]
     pub(crate) dry_run: bool,

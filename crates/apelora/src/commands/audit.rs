@@ -174,7 +174,7 @@ fn table(rows: &[AuditRow], pages: &mut LongTable, width: Option<usize>) -> Stri
     }
     table
         .optional("Member or node", Fit::Full, RowRun::subject)
-        .column("Who", Fit::Truncate, |run| &run.row.user)
+        .column("Who", Fit::Truncate, |run| run.row.actor())
         .column("Summary", Fit::Wrap, RowRun::summary)
         .render_page(pages, width)
 }
@@ -205,7 +205,7 @@ impl RowRun<'_> {
 
     /// The summary with the outcome, unless that is a success, the user, and a hold's reason.
     fn full_summary(&self) -> String {
-        let AuditRow { outcome, user, .. } = self.row;
+        let (outcome, user) = (&self.row.outcome, self.row.actor());
         let outcome = if *outcome == RecordOutcome::Success { String::new() } else { format!("{outcome}: ") };
         let hold = self.hold_reason().map(|reason| format!(": {reason}")).unwrap_or_default();
         format!("{outcome}{} (by {user}){hold}", self.summary())
@@ -259,6 +259,7 @@ mod tests {
             uuid: String::new(),
             at: format!("2026-11-30T02:{minute:02}:00+00:00"),
             user: "apelora-worker".to_owned(),
+            user_name: None,
             project: String::new(),
             scope: "system".into(),
             epoch: Some(1),

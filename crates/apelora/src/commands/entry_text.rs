@@ -10,7 +10,7 @@ pub(super) const HIDDEN: &str = "(hidden)";
 const REASON_SHOWN: usize = 200;
 
 pub(super) fn author(entry: &MaintenanceEntry) -> &str {
-    entry.asserted_by.as_deref().unwrap_or(HIDDEN)
+    entry.author().unwrap_or(HIDDEN)
 }
 
 /// Returns the entry's reason, shortened if it is very long.

@@ -22,7 +22,7 @@ pub(super) fn run(command: HistoryCommand, environment: EnvVars) -> Result<(), C
             .column("Event", Fit::Wrap, |record| {
                 let severity = record.severity.as_deref().filter(|severity| *severity != "INFO");
                 let severity = severity.map(|severity| format!("{severity}: ")).unwrap_or_default();
-                let user = record.user.as_ref().map(|user| format!(" (by {user})")).unwrap_or_default();
+                let user = record.actor().map(|user| format!(" (by {user})")).unwrap_or_default();
                 format!("{severity}{}{user}", record.event.as_deref().unwrap_or_default())
             });
         return print(format, &table.render(width), &records);
@@ -31,7 +31,7 @@ pub(super) fn run(command: HistoryCommand, environment: EnvVars) -> Result<(), C
         .optional("When", Fit::Full, |record| record.created_at.as_deref().map(whole_seconds))
         .optional("Severity", Fit::Full, |record| record.severity.as_ref())
         .optional("Type", Fit::Full, |record| record.event_type.as_ref())
-        .optional("User", Fit::Truncate, |record| record.user.as_ref())
+        .optional("User", Fit::Truncate, |record| record.actor())
         .optional("Project", Fit::Truncate, |record| record.project.as_ref())
         .optional("Event", Fit::Wrap, |record| record.event.as_ref());
     print(format, &table.render(terminal_width()), &records)

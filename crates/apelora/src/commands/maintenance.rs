@@ -2,12 +2,14 @@
 
 use std::collections::HashSet;
 
-use apelora_client::api::{MaintenanceEntry, Member};
-use apelora_client::{Client, ClientError};
+use apelora_client::api::{EntryFilter, MaintenanceEntry, Member, NodeEntry};
+use apelora_client::{Client, ClientError, Node};
 use apelora_maintenance::entry_types::POWER_LOCK;
 use serde_json::json;
 
-use super::{api_client, maintenance_add, maintenance_bulk, maintenance_list, maintenance_remove};
+use super::{
+    api_client, maintenance_add, maintenance_bulk, maintenance_list, maintenance_move, maintenance_remove,
+};
 use crate::cli::{MaintenanceCommand, MaintenanceSetArgs, NodeFilterArgs};
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
@@ -19,6 +21,7 @@ pub(super) fn run(command: MaintenanceCommand, environment: EnvVars) -> Result<(
         MaintenanceCommand::Set(args) => set(args, environment),
         MaintenanceCommand::Unset(args) => maintenance_remove::unset(args, environment),
         MaintenanceCommand::Add(args) => maintenance_add::run(args, environment),
+        MaintenanceCommand::Move(args) => maintenance_move::run(args, environment),
         MaintenanceCommand::List(args) => maintenance_list::run(args, environment),
         MaintenanceCommand::Remove(args) => maintenance_remove::run(args, environment),
     }
@@ -49,6 +52,18 @@ pub(super) async fn entries_and_windows(
     Ok(entries)
 }
 
+/// Reads the planned windows and active entries that pass `filter`. A window that starts in between is not missed.
+pub(super) async fn of_all_nodes(
+    client: &Client,
+    filter: &EntryFilter,
+) -> Result<Vec<NodeEntry>, ClientError> {
+    let mut rows = Vec::new();
+    for planned in [true, false] {
+        rows.extend(client.entries_of_all_nodes(&EntryFilter { planned, ..filter.clone() }).await?);
+    }
+    Ok(rows)
+}
+
 /// Turns the failure of a read that only improves a command's output into `None`.
 ///
 /// A plain Ironic has no entries, and a policy may allow a change but not the list. Failures that the change
@@ -61,6 +76,38 @@ pub(super) fn if_readable<T>(read: Result<T, ClientError>) -> Result<Option<T>, 
     }
 }
 
+/// Reads `nodes` in one request. They have at least their name, their UUID and `fields`.
+async fn read_nodes(client: &Client, nodes: &[String], fields: &[&str]) -> Result<Vec<Node>, ClientError> {
+    if let [node] = nodes {
+        return Ok(vec![client.node(node).await?]);
+    }
+    let fields = ["uuid", "name"].iter().chain(fields).map(|field| (*field).to_owned()).collect();
+    let mut all = client.nodes(&super::node::query(NodeFilterArgs::default(), fields)).await?;
+    let is_selected = |text: Option<&str>| text.is_some_and(|text| nodes.iter().any(|node| node == text));
+    all.retain(|node| is_selected(node.text("uuid")) || is_selected(node.text("name")));
+    Ok(all)
+}
+
+/// Warns if Ironic has begun work on any of `nodes`. A power lock refuses only new requests.
+pub(super) fn warn_if_busy(client: &Client, nodes: &[String], format: Format) {
+    if format != Format::Text {
+        return;
+    }
+    let fields = ["provision_state", "target_provision_state", "target_power_state"];
+    for node in api_client::block_on(read_nodes(client, nodes, &fields)).unwrap_or_default() {
+        let [state, target, power] = fields.map(|field| node.text(field));
+        // A node keeps its target after a failure.
+        let state = state.filter(|state| target.is_some() && !state.ends_with("failed") && *state != "error");
+        if let Some(work) = state.or(power) {
+            print_message(&printable(&format!(
+                "warning: Ironic is at work on {} ({work}), and may still switch the server on or reset it. Wait for \
+                 that to end before you touch the server.",
+                node.text("name").or(node.text("uuid")).unwrap_or_default()
+            )));
+        }
+    }
+}
+
 /// Warns if any of `nodes` is a cluster member without a power lock. Other entries do not prevent a
 /// power-off.
 pub(super) fn warn_if_not_power_locked(client: &Client, nodes: &[String], format: Format) {
@@ -70,14 +117,8 @@ pub(super) fn warn_if_not_power_locked(client: &Client, nodes: &[String], format
     // Only operators can see and lock members. For other users, the request fails and they get no warning.
     let unlocked = api_client::block_on(async {
         let members = client.members().await?.members;
-        let candidates = match nodes {
-            [node] => vec![client.node(node).await?],
-            _ => client.nodes(&maintenance_bulk::names_query(NodeFilterArgs::default())).await?,
-        };
-        let is_selected = |text: Option<&str>| text.is_some_and(|text| nodes.iter().any(|node| node == text));
-        let selected =
-            candidates.iter().filter(|node| is_selected(node.text("uuid")) || is_selected(node.text("name")));
-        let uuids: HashSet<_> = selected.filter_map(|node| node.text("uuid")).collect();
+        let selected = read_nodes(client, nodes, &[]).await?;
+        let uuids: HashSet<_> = selected.iter().filter_map(|node| node.text("uuid")).collect();
         let needs_warning = |member: &Member| {
             !member.held && member.node_uuid.as_deref().is_some_and(|uuid| uuids.contains(uuid))
         };

@@ -7,7 +7,6 @@ use apelora_maintenance::json::format_iso;
 use apelora_maintenance::{Denial, Outcome, Scope};
 use serde::Serialize;
 use serde_json::Value;
-use time::PrimitiveDateTime;
 
 use super::api_client;
 use super::entry_text::{self, HIDDEN};
@@ -17,11 +16,14 @@ use super::maintenance_preview::Preview;
 use crate::cli::{MaintenanceAddArgs, NodeSelectionArgs};
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
-use crate::human_time::{TimeContext, short_utc};
+use crate::human_time::{Period, short_utc};
 use crate::output::{Format, print, print_message, terminal_width};
 use crate::printable::printable;
 use crate::system;
 use crate::table::render_fields;
+
+const WINDOW_NOTE: &str = "A window ends by itself, even during work. Where Ironic manages the node, it then switches the \
+                           server on again. For work on hardware, also add a power_lock.";
 
 /// What became of the request on one node.
 enum Added {
@@ -40,7 +42,11 @@ struct AddedEntry<'a> {
 }
 
 pub(super) fn run(args: MaintenanceAddArgs, environment: EnvVars) -> Result<(), CommandError> {
-    let request = request(&args, &system::time_context())?;
+    let context = system::time_context();
+    // Times are resolved once, so that all nodes get the same.
+    let period = context.period(args.from.as_deref(), args.until.as_deref(), context.now);
+    let period = period.map_err(CommandError::usage)?;
+    let request = request(&args, period)?;
     let MaintenanceAddArgs { nodes, selection, dry_run, common, .. } = args;
     let (client, format) = api_client::create(common, environment)?;
     let is_single = nodes.len() == 1 && selection == NodeSelectionArgs::default() && !dry_run;
@@ -59,34 +65,23 @@ pub(super) fn run(args: MaintenanceAddArgs, environment: EnvVars) -> Result<(), 
             maintenance_bulk::exit(&maintenance_bulk::run(format, &nodes, dry_run, change)?)
         }
     };
-    if request.entry_type != POWER_LOCK && !dry_run {
-        maintenance::warn_if_not_power_locked(&client, &nodes, format);
+    if format == Format::Text {
+        let note = (request.entry_type == SCHEDULED_WINDOW).then_some(WINDOW_NOTE);
+        context.in_local_time(period).as_deref().into_iter().chain(note).for_each(print_message);
+    }
+    match request.entry_type.as_str() {
+        _ if dry_run => {}
+        POWER_LOCK => maintenance::warn_if_busy(&client, &nodes, format),
+        _ => maintenance::warn_if_not_power_locked(&client, &nodes, format),
     }
     result
 }
 
-/// Builds the request. Times are resolved once, so that all nodes get the same.
-fn request(args: &MaintenanceAddArgs, context: &TimeContext) -> Result<NewMaintenanceEntry, CommandError> {
-    let parse = |flag: &str, text: Option<&str>, base| {
-        let at = text.map(|text| context.parse(text, base)).transpose();
-        at.map_err(|problem| CommandError::usage(format_args!("{flag}: {problem}")))
-    };
-    let from = parse("--from", args.from.as_deref(), context.now)?;
-    let until = parse("--until", args.until.as_deref(), from.unwrap_or(context.now))?;
+fn request(args: &MaintenanceAddArgs, period: Period) -> Result<NewMaintenanceEntry, CommandError> {
+    let Period { from, until } = period;
     if from.is_some() && args.entry_type != SCHEDULED_WINDOW {
         return Err(CommandError::usage(format_args!(
             "--from: other holds begin at once; leave it out, or use --type {SCHEDULED_WINDOW}"
-        )));
-    }
-    let shown = |at: PrimitiveDateTime| short_utc(&format_iso(at));
-    let bounds = [("--from", from), ("now", Some(context.now))];
-    if let Some(until) = until
-        && let Some((name, Some(bound))) = bounds.into_iter().find(|(_, bound)| Some(until) <= *bound)
-    {
-        return Err(CommandError::usage(format_args!(
-            "--until: {} is not after {name} ({}); give a later time",
-            shown(until),
-            shown(bound)
         )));
     }
     Ok(NewMaintenanceEntry {
@@ -96,6 +91,7 @@ fn request(args: &MaintenanceAddArgs, context: &TimeContext) -> Result<NewMainte
         reference: args.reference.clone(),
         from: from.map(format_iso),
         until: until.map(format_iso),
+        moves: None,
     })
 }
 
@@ -254,7 +250,8 @@ fn print_added(format: Format, added: Added) -> Result<(), CommandError> {
     print(format, &fields(&entry), &AddedEntry { entry: &entry, result })?;
     if let Some(others) = others.filter(|_| format == Format::Text) {
         print_message(&printable(&format!(
-            "The node {others}. `apelora node maintenance remove NODE UUID` ends it."
+            "The node {others}. `apelora node maintenance remove NODE UUID` ends it. To give a window other times, \
+             use `apelora node maintenance move`."
         )));
     }
     let message = match result {
@@ -282,7 +279,8 @@ fn fields(entry: &MaintenanceEntry) -> String {
         ("reference", entry.reference()),
         ("reason", Some(entry.reason.as_deref().unwrap_or_default())),
         ("scope", Some(&scope)),
-        ("asserted_by", Some(entry_text::author(entry))),
+        ("asserted_by", Some(entry.asserted_by.as_deref().unwrap_or(HIDDEN))),
+        ("asserted_by_name", entry.asserted_by_name.as_deref()),
         ("asserted_by_project", Some(entry.asserted_by_project.as_deref().unwrap_or(HIDDEN))),
         ("asserted_at", Some(&entry.asserted_at)),
         ("extra", Some(&extra)),

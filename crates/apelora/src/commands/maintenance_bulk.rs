@@ -28,6 +28,7 @@ pub(super) enum NodeOutcome {
     Held,
     Planned,
     Amended,
+    Moved,
     Released,
     Cancelled,
     PartlyReleased,
@@ -42,6 +43,7 @@ impl From<NodeOutcome> for &str {
             NodeOutcome::Held => "held",
             NodeOutcome::Planned => "planned",
             NodeOutcome::Amended => "amended",
+            NodeOutcome::Moved => "moved",
             NodeOutcome::Released => "released",
             NodeOutcome::Cancelled => "cancelled",
             NodeOutcome::PartlyReleased => "partly released",
@@ -122,7 +124,7 @@ pub(super) fn select(
 }
 
 /// Builds a query that fetches only the name and UUID of the nodes matching `filter`.
-pub(super) fn names_query(filter: NodeFilterArgs) -> NodeSearch {
+fn names_query(filter: NodeFilterArgs) -> NodeSearch {
     node::query(filter, ["uuid", "name"].map(str::to_owned).to_vec())
 }
 

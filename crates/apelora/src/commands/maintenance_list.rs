@@ -133,7 +133,7 @@ fn passes(
     let has_ended = || entry.until().and_then(parse_iso).is_some_and(|until| until < now);
     equals(&filter.entry_type, Some(&entry.entry_type))
         && equals(&filter.reference, entry.reference())
-        && equals(&filter.author, entry.asserted_by.as_deref())
+        && (equals(&filter.author, entry.asserted_by.as_deref()) || equals(&filter.author, entry.author()))
         && filter.text.as_deref().is_none_or(contains)
         && filter.before.as_deref().is_none_or(|before| parse_iso(&entry.asserted_at) < parse_iso(before))
         && (!filter.overdue || entry.overdue.unwrap_or_else(has_ended))

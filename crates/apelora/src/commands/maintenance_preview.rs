@@ -44,7 +44,7 @@ impl Preview {
         };
         Ok(Self {
             locked: LockedNode { node, entries: active, planned: convert(true)? },
-            actor: Authority { scope: Some(scope), user, project },
+            actor: Authority { scope: Some(scope), user, name: None, project },
         })
     }
 
@@ -57,6 +57,7 @@ impl Preview {
             reference: request.reference.clone(),
             from: request.from.as_deref().and_then(json::parse_iso),
             until: request.until.as_deref().and_then(json::parse_iso),
+            moves: request.moves.as_deref().and_then(|uuid| Uuid::parse_str(uuid).ok()),
         }))?;
         let is_stored = |entry| self.locked.entries.contains(entry) || self.locked.planned.contains(entry);
         let is_same = matches!(&outcome, Outcome::Amended(entry) if is_stored(entry));
@@ -93,6 +94,7 @@ fn to_entry(entry: &MaintenanceEntry) -> Result<Entry, ClientError> {
         reason: entry.reason.clone(),
         scope: entry.scope.known().ok_or_else(unreadable)?,
         asserted_by: entry.asserted_by.clone().unwrap_or_default(),
+        asserted_by_name: entry.asserted_by_name.clone(),
         asserted_by_project: entry.asserted_by_project.clone().unwrap_or_default(),
         asserted_at: json::parse_iso(&entry.asserted_at).ok_or_else(unreadable)?,
         extra: extra_text(&entry.extra),

@@ -1,6 +1,7 @@
 //! `apelora node maintenance remove|unset`: releases entries, cancels planned windows, and says what remains.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IsTerminal as _};
 
 use apelora_client::api::{EntryFilter, MaintenanceEntry, NodeEntry};
 use apelora_client::{Client, ClientError};
@@ -9,14 +10,15 @@ use uuid::Uuid;
 
 use super::api_client;
 use super::entry_text::{describe, describe_all};
-use super::maintenance::{entries_and_windows, if_readable};
+use super::maintenance::{entries_and_windows, if_readable, of_all_nodes};
 use super::maintenance_bulk::{self, NodeOutcome, NodeResult};
 use super::maintenance_preview::Preview;
 use crate::cli::{MaintenanceRemoveArgs, NodeArgs, NodeSelectionArgs};
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
-use crate::output::{Format, print};
+use crate::output::{Format, print, print_message};
 use crate::printable::printable;
+use crate::prompt;
 
 const WHAT_TO_GIVE: &str = "give a node and the uuid of its entry, or nodes with --all or --reason, or --ref";
 /// How similar a reference must be to the typed one to be suggested, from 0 to 1.
@@ -62,8 +64,18 @@ pub(super) fn unset(args: NodeArgs, environment: EnvVars) -> Result<(), CommandE
 }
 
 pub(super) fn run(args: MaintenanceRemoveArgs, environment: EnvVars) -> Result<(), CommandError> {
-    let MaintenanceRemoveArgs { nodes, selection, all, reference, reason, entry_type, note, dry_run, common } =
-        args;
+    let MaintenanceRemoveArgs {
+        nodes,
+        selection,
+        all,
+        reference,
+        reason,
+        entry_type,
+        note,
+        dry_run,
+        yes,
+        common,
+    } = args;
     let (client, format) = api_client::create(common, environment)?;
     // This also gives the UUID of an entry its standard form.
     let mut nodes: Vec<_> =
@@ -96,6 +108,9 @@ pub(super) fn run(args: MaintenanceRemoveArgs, environment: EnvVars) -> Result<(
         _ => return Err(CommandError::usage(WHAT_TO_GIVE)),
     };
     let nodes = maintenance_bulk::select(&client, nodes, selection)?;
+    if !yes && !dry_run && io::stdin().is_terminal() && io::stderr().is_terminal() {
+        confirm_if_shared(&client, &wanted, &nodes)?;
+    }
     let release = Release { wanted, note, dry_run };
     let results = maintenance_bulk::run(format, &nodes, dry_run, async |node: &str| {
         release.apply(&client, node).await
@@ -165,15 +180,37 @@ fn nodes_with_reference(client: &Client, reference: &str) -> Result<Vec<String>,
     )))
 }
 
-/// Reads the planned windows and active entries of all nodes. A window that starts in between is not missed.
+/// Reads the planned windows and active entries that have `reference`, or all.
 async fn fleet_entries(client: &Client, reference: Option<&str>) -> Result<Vec<NodeEntry>, ClientError> {
-    let mut rows = Vec::new();
-    for planned in [true, false] {
-        let filter =
-            EntryFilter { planned, reference: reference.map(str::to_owned), ..EntryFilter::default() };
-        rows.extend(client.entries_of_all_nodes(&filter).await?);
+    of_all_nodes(client, &EntryFilter { reference: reference.map(str::to_owned), ..EntryFilter::default() })
+        .await
+}
+
+/// Asks before a reference ends the holds of several people. One of them may have used it for other work.
+fn confirm_if_shared(client: &Client, wanted: &Wanted, nodes: &[String]) -> Result<(), CommandError> {
+    let Wanted::Matching { reference: Some(reference), .. } = wanted else { return Ok(()) };
+    let read = async { if_readable(fleet_entries(client, Some(reference)).await) };
+    let mut rows = api_client::block_on(read)?.unwrap_or_default();
+    let is_selected = |row: &NodeEntry| {
+        nodes.iter().any(|node| *node == row.node.uuid || Some(node) == row.node.name.as_ref())
+    };
+    rows.retain(|row| wanted.includes(&row.entry) && is_selected(row));
+    if rows.windows(2).all(|pair| pair[0].entry.asserted_by == pair[1].entry.asserted_by) {
+        return Ok(());
     }
-    Ok(rows)
+    let mut holds = BTreeMap::<_, usize>::new();
+    for row in &rows {
+        *holds.entry(describe(&row.entry)).or_default() += 1;
+    }
+    for (hold, count) in holds {
+        print_message(&printable(&format!("{count} of {hold}")));
+    }
+    match prompt::ask("These holds belong to several people. End them all? [y/N]")?.trim() {
+        "y" | "Y" | "yes" => Ok(()),
+        _ => Err(CommandError::Failed(
+            "nothing was released. Name nodes, --type or --reason to release fewer".to_owned(),
+        )),
+    }
 }
 
 impl Release {

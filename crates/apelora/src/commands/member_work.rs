@@ -41,14 +41,14 @@ pub(super) fn run(command: WorkCommand, environment: EnvVars) -> Result<(), Comm
 
 /// Summarizes a power lock: its holder, its reason and its planned end.
 pub(super) fn describe_lock(lock: &PowerLock) -> String {
-    let PowerLock { reason, asserted_by, until, overdue, .. } = lock;
+    let PowerLock { reason, until, overdue, .. } = lock;
     let reason = reason.as_deref().map(|reason| format!(": {reason}")).unwrap_or_default();
     let until = match until.as_deref().map(whole_seconds) {
         Some(until) if *overdue => format!(", OVERDUE since {until}"),
         Some(until) => format!(", until {until}"),
         None => String::new(),
     };
-    format!("stays on for {asserted_by}{reason}{until}")
+    format!("stays on for {}{reason}{until}", lock.author())
 }
 
 /// Summarizes several power locks. Returns `None` if there are none.

@@ -28,6 +28,7 @@ mod maintenance;
 mod maintenance_add;
 mod maintenance_bulk;
 mod maintenance_list;
+mod maintenance_move;
 mod maintenance_preview;
 mod maintenance_remove;
 mod member;

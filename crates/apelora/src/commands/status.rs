@@ -4,7 +4,9 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use apelora_client::Client;
-use apelora_client::api::{Finding, Instances, Level, NetworkLease, OpenEnum, ServerStatus, Status};
+use apelora_client::api::{
+    Finding, HoldSummary, Instances, Level, NetworkLease, OpenEnum, ServerStatus, Status,
+};
 use apelora_fencing::condition::MemberState;
 
 use super::api_client;
@@ -49,6 +51,7 @@ fn no_verdict(failure: &CommandError) -> Status {
         findings: Vec::new(),
         instances: 0,
         down: Vec::new(),
+        holds: None,
     }
 }
 
@@ -92,8 +95,19 @@ pub(super) fn render(status: &Status, max_width: Option<usize>) -> String {
     if !status.servers.is_empty() {
         parts.push(server_table(&status.servers, max_width));
     }
+    parts.extend(status.holds.as_ref().and_then(|holds| hold_table(holds, max_width)));
     parts.extend(render_findings(status.findings.iter(), max_width));
     parts.join("\n\n")
+}
+
+/// Formats one row for each type that holds a node.
+fn hold_table(holds: &HoldSummary, max_width: Option<usize>) -> Option<String> {
+    let rows: Vec<_> = holds.entries.iter().collect();
+    let table = Table::new(&rows)
+        .column("Type", Fit::Full, |(name, _)| name)
+        .column("Holds", Fit::Full, |(_, count)| count)
+        .if_any("Overdue", Fit::Full, |(name, _)| holds.overdue.get(*name));
+    (!rows.is_empty()).then(|| table.render(max_width))
 }
 
 /// Formats one row for each server.

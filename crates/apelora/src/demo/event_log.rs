@@ -134,6 +134,7 @@ mod tests {
             uuid: "u".to_owned(),
             at: datetime!(2026-03-01 04:05:06),
             user: "conductor".to_owned(),
+            user_name: None,
             project: String::new(),
             scope: "".into(),
             epoch: Some(1),

@@ -55,7 +55,7 @@ pub(crate) const MEMBERS: [&str; 4] = ["s1", "s2", "s3", "s4"];
 
 /// Builds the [`Authority`] for the author of a demo entry.
 fn authority(scope: Scope, user: &str, project: &str) -> Authority {
-    Authority { scope: Some(scope), user: user.to_owned(), project: project.to_owned() }
+    Authority { scope: Some(scope), user: user.to_owned(), name: None, project: project.to_owned() }
 }
 
 fn new_entry(entry_type: &str, reason: &str) -> NewEntry {

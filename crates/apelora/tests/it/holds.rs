@@ -1,11 +1,13 @@
 //! Tests `apelora node maintenance …` with several people: references, windows, legal holds and filters.
 
+use std::io::{Read as _, Write as _};
+
 use serde_json::{Value, json};
 
 use crate::command::{CommandOutput, apelora};
 use crate::members::sql;
 use crate::running::{request, until};
-use crate::terminal::{run_in_terminal, widest};
+use crate::terminal::{run_in_terminal, terminal, widest};
 use crate::work::Operators;
 
 /// A server with the nodes `n1` to `n3`. The account `robot` is a machine account.
@@ -364,10 +366,97 @@ fn the_audit_trail_says_why_a_node_was_held() {
     let csv = site.audit(&["--ref", "RMA-77", "-f", "csv"]).out;
     let lines: Vec<_> = csv.lines().collect();
     assert!(
-        lines.len() == 2 && lines[0].ends_with(",evidence,entry_type,entry_reason,entry_reference"),
+        lines.len() == 2 && lines[0].ends_with(",evidence,entry_type,entry_reason,entry_reference,user_name"),
         "{csv}"
     );
-    assert!(lines[1].ends_with(",hardware_failure,\"'=disk 3\",RMA-77"), "{csv}");
+    assert!(lines[1].ends_with(",hardware_failure,\"'=disk 3\",RMA-77,"), "{csv}");
     let rows = site.audit(&["--type", "operator_hold", "-f", "json"]).json();
     assert_eq!(join(&rows, |row| text(&row["action"])), "maintenance.asserted, node.deleted");
+}
+
+#[test]
+fn a_window_is_moved_by_its_author_and_the_answer_has_local_time() {
+    let site = Site::start();
+    let planned = site.run(
+        "anna",
+        "add n1 n2 --type scheduled_window --ref CHG-1 --from 2036-07-05T22:00Z --until 4h",
+        0,
+    );
+    assert_says(&planned.err, &["In local time: from ", "switches the server on again", "power_lock"]);
+    let next_week = "move --ref CHG-1 --from 2036-07-12T22:00Z";
+    assert_says(&site.run("ben", next_week, 1).out, &["2 refused", "Only its author"]);
+    for mode in [" --dry-run", ""] {
+        let moved = site.run("anna", &format!("{next_week}{mode}"), 0).out;
+        assert_says(
+            &moved,
+            &["2 moved", "from 2036-07-12 22:00 UTC until 2036-07-13 02:00 UTC; was from 2036-07-05"],
+        );
+    }
+    assert_eq!(site.results("anna", next_week, 0), "unchanged, unchanged");
+    assert_says(&site.run("anna", "move n1 --until 6h", 0).out, &["until 2036-07-13 04:00 UTC"]);
+    assert_eq!(site.holds("--planned").matches("anna").count(), 2, "no window was added");
+
+    let second = site.run("anna", "add n1 --type scheduled_window --from 1d --until 1h -f json", 0).json();
+    let uuid = text(&second["uuid"]);
+    assert_says(
+        &site.run("anna", "move n1 n3 --from 2d", 1).out,
+        &["several windows", &uuid, "no such window"],
+    );
+    assert_eq!(site.results("anna", &format!("move --window {uuid} --from 2d"), 0), "moved");
+    assert_says(&site.run("anna", "move --ref CHG-2 --from 2d", 1).err, &["no such window"]);
+}
+
+#[test]
+fn doubtful_times_plan_nothing() {
+    let site = Site::start();
+    let environment = [&site.0.login("anna")[..], &[("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")]].concat();
+    let add = ["node", "maintenance", "add", "n1", "--type", "scheduled_window"];
+    let arguments = [&add[..], &["--from", "2036-07-05 22:00 UTC", "--until", "02:00"]].concat();
+    let refused = crate::command::run(site.0.server().dir.path(), &environment, &arguments);
+    assert_eq!(refused.code, 2, "{refused:?}");
+    assert_says(
+        &refused.err,
+        &["--until \"2036-07-06 02:00 +02:00\"", "--until \"2036-07-06 02:00 +00:00\""],
+    );
+    assert_eq!(site.holds("--planned"), "");
+}
+
+#[test]
+fn a_person_is_asked_before_a_reference_ends_the_holds_of_several() {
+    let site = Site::start();
+    site.run("anna", "add n1 n2 --type operator_hold --ref CHG-14", 0);
+    site.run("ben", "add n2 --type hardware_failure --ref CHG-14 --reason disk", 0);
+    let remove = |nodes: &[&str], answer: &str| {
+        let (mut person, input) = terminal(80);
+        person.write_all(answer.as_bytes()).unwrap();
+        let arguments = [&["node", "maintenance", "remove", "--ref", "CHG-14"], nodes].concat();
+        let mut command = apelora(site.0.server().dir.path(), &site.0.login("anna"), &arguments);
+        let output = command.stdin(input.try_clone().unwrap()).stderr(input).output().unwrap();
+        drop(command);
+        let mut shown = Vec::new();
+        // Reading ends with an error when the other end is closed.
+        let _ = person.read_to_end(&mut shown);
+        (output.status.code(), String::from_utf8(shown).unwrap())
+    };
+    let (code, question) = remove(&[], "\n");
+    assert_says(&question, &["2 of anna (operator_hold", "1 of ben (hardware_failure CHG-14: disk)"]);
+    assert_eq!((code, site.holds("--all-nodes").as_str()), (Some(1), "n1 anna, n2 anna, n2 ben"));
+    assert_eq!(remove(&["n1"], "\n").0, Some(0), "one person's holds need no answer");
+    assert_eq!((remove(&[], "y\n").0, site.holds("--all-nodes").as_str()), (Some(0), ""));
+}
+
+#[test]
+fn a_power_lock_warns_of_work_that_ironic_has_begun() {
+    let site = Site::start();
+    for (node, state) in [("n1", "clean wait"), ("n2", "clean failed")] {
+        let fields = format!("provision_state = '{state}', target_provision_state = 'available'");
+        sql(site.0.server(), &format!("UPDATE nodes SET {fields} WHERE name = '{node}'"));
+    }
+    for nodes in ["n1", "n1 n2 n3"] {
+        let warning = site.run("anna", &format!("add {nodes} --type power_lock"), 0).err;
+        assert!(
+            warning.contains("at work on n1 (clean wait)") && warning.matches("at work").count() == 1,
+            "{warning}"
+        );
+    }
 }

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::command::{folder, run};
+use crate::members::sql;
 use crate::nodes::TestServer;
 use crate::running::{TIMEOUT, request};
 
@@ -92,8 +93,38 @@ fn a_dry_run_protects_nothing() {
 }
 
 #[test]
-fn without_a_worker_a_person_is_needed_and_without_a_server_it_cannot_tell() {
-    let status = TestServer::start(&[]).run(&["status", "--format", "json"]);
+fn a_site_that_never_had_a_worker_has_a_verdict_on_its_holds() {
+    let server = TestServer::start(&[]);
+    server.ok(&["node", "create", "--driver", "fake-hardware", "--name", "n1"]);
+    server.ok(&["node", "maintenance", "add", "n1", "--type", "power_lock"]);
+    let status = server.ok(&["status"]).out;
+    assert!(
+        status.starts_with("1 node is out of service, for 1 hold.\n") && status.contains("power_lock  1"),
+        "{status}"
+    );
+    let get = |path| request(server.url.trim_start_matches("http://"), "GET", path, "");
+    for metric in ["exists 0", "verdict 0", "needs_person 0"] {
+        assert!(get("/metrics").1.contains(&format!("\napelora_cluster_{metric}\n")), "{metric}");
+    }
+    let holds = get("/ui/").1;
+    assert!(
+        holds.contains("<title>Holds") && !holds.contains("needed") && !holds.contains("Instances"),
+        "{holds}"
+    );
+
+    sql(&server, r#"UPDATE node_maintenance SET extra = '{"until": "2020-01-01T00:00:00+00:00"}'"#);
+    let overdue = server.run(&["status"]);
+    assert!(overdue.code == 1 && overdue.out.contains("1 power lock is overdue"), "{overdue:?}");
+}
+
+#[test]
+fn after_the_last_worker_a_person_is_needed_and_without_a_server_it_cannot_tell() {
+    let cluster = Cluster::start();
+    let worker = cluster.worker(&[]);
+    await_status(&cluster, 0, &["4 of 4 servers are protected."]);
+    cluster.stop(worker);
+    await_status(&cluster, 2, &["You are needed"]);
+    let status = cluster.server.run(&["status", "--format", "json"]);
     let verdict = status.json();
     assert_eq!(
         (status.code, &verdict["level"], &verdict["findings"][0]["code"]),

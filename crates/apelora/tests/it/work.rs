@@ -158,7 +158,12 @@ fn a_lock_is_ended_by_whoever_began_it_or_with_a_note() {
     let ended = site.ok("ben", &["member", "work", "stop", "s2", "--note", "Anna has gone home"]).out;
     assert_eq!(ended, "Released the power lock of s2. From now on it is switched off again if it fails.\n");
     let audit = site.ok("ben", &["audit", "list", "--actor", "ben", "--format", "json"]).json();
-    assert_eq!(audit[0]["evidence"]["note"], "Anna has gone home");
+    let (release, refusals) = audit.as_array().unwrap().split_last().unwrap();
+    assert_eq!(release["evidence"]["note"], "Anna has gone home");
+    assert!(
+        !refusals.is_empty() && refusals.iter().all(|row| row["action"] == "node.request_refused"),
+        "{audit}"
+    );
     let nothing = site.ok("ben", &["member", "work", "stop", "s2"]).out;
     assert!(nothing.starts_with("s2 was not locked."), "{nothing}");
 

@@ -159,8 +159,15 @@ impl Listening {
                 self.down_since.clear();
                 continue;
             };
-            let input =
-                Input { now: ms(now), status: &status, hold_events: &[], proofs: &[], listeners: &listeners };
+            let input = Input {
+                now: ms(now),
+                status: &status,
+                hold_events: &[],
+                ending_windows: &[],
+                is_beside_ironic: false,
+                proofs: &[],
+                listeners: &listeners,
+            };
             let announced = announce(&self.memory, &input);
             self.memory = announced.memory;
             for message in announced.messages {

@@ -9,7 +9,7 @@ use rusqlite::{Connection, OpenFlags, Statement};
 use tokio::sync::oneshot;
 
 use super::values;
-use crate::engine::pools::LOCK_WAIT_SECS;
+use crate::engine::session::LOCK_WAIT_SECS;
 use crate::engine::{DbError, ErrorClass, Sql};
 use crate::{Cell, CellKind};
 

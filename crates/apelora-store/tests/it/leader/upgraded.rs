@@ -1,4 +1,6 @@
 //! Tests what becomes of the bindings and `fault` entries of programs that found a member's node by name.
+//!
+//! Those programs refused MySQL, so it has no such rows.
 
 use apelora_fencing::Write;
 use apelora_fencing::identity::OwnUuid;
@@ -37,6 +39,9 @@ async fn reported(lab: &Lab) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_binding_by_name_is_kept_or_reported_and_no_entry_stops_counting() {
     on_every_engine(|lab| async move {
+        if lab.is_mysql().await {
+            return;
+        }
         Store::upgrade_to(&lab.config, Some(5)).await.unwrap();
         namesakes(&lab, 1, "free", "NULL, NULL").await;
         namesakes(&lab, 2, "leased", "NULL, 'shop'").await;
@@ -77,6 +82,9 @@ async fn a_binding_by_name_is_kept_or_reported_and_no_entry_stops_counting() {
 async fn a_binding_that_an_earlier_upgrade_lost_comes_back_unless_there_is_a_newer_one() {
     for was_used_by_name in [true, false] {
         on_every_engine(move |lab| async move {
+            if lab.is_mysql().await {
+                return;
+            }
             Store::upgrade_to(&lab.config, Some(12)).await.unwrap();
             for (number, name) in (1..).zip(["lost", "moved", "newer", "taken", "mapped"]) {
                 namesakes(&lab, number, name, "NULL, NULL").await;
@@ -111,6 +119,9 @@ async fn a_binding_that_an_earlier_upgrade_lost_comes_back_unless_there_is_a_new
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn in_ironics_table_the_exact_name_binds_and_can_be_locked() {
     on_engine(Engine::MariaDb, |lab| async move {
+        if lab.is_mysql().await {
+            return;
+        }
         lab.sql("ALTER DATABASE CHARACTER SET utf8mb3 COLLATE utf8mb3_general_ci").await;
         lab.sql(&ironic_schema(lab.engine)).await;
         lab.sql("INSERT INTO alembic_version VALUES ('9fb44677ef15')").await;
@@ -145,6 +156,9 @@ async fn in_ironics_table_the_exact_name_binds_and_can_be_locked() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_fault_entry_outlives_a_lapsed_proof_and_ends_with_the_return() {
     on_every_engine(|lab| async move {
+        if lab.is_mysql().await {
+            return;
+        }
         Store::upgrade_to(&lab.config, Some(5)).await.unwrap();
         namesakes(&lab, 1, "a", "NULL, NULL").await;
         let store = lab.store().await;

@@ -10,6 +10,7 @@ use crate::lab::on_every_engine;
 async fn a_report_counts_until_it_is_old_or_deleted() {
     on_every_engine(|lab| async move {
         let store = lab.store().await;
+        assert!(!store.has_had_worker().await.unwrap());
         let [first, second] = [1, 2].map(|id| HolderId(Uuid::from_u128(id)));
         let (idle, able) =
             (WorkerReport::default(), WorkerReport { competes: true, ..WorkerReport::default() });
@@ -24,7 +25,11 @@ async fn a_report_counts_until_it_is_old_or_deleted() {
 
         store.shift_clock(REPORT_LIFETIME * 200);
         store.set_worker_report(second, None).await.unwrap();
-        assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_worker").await, 0, "old rows go too");
+        assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_worker").await, 1, "old rows go, but the last");
+        assert_eq!(
+            (store.worker_reports().await.unwrap(), store.has_had_worker().await.unwrap()),
+            (vec![], true)
+        );
     })
     .await;
 }

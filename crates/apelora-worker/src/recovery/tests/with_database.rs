@@ -35,7 +35,8 @@ async fn create_node_in_maintenance(store: &Store, name: &str, number: u128) {
         .with(NodeColumn::Name, name)
         .with(NodeColumn::Driver, "fake-hardware");
     store.create_node(&stamp(10), fields, None).await.unwrap();
-    let by = Authority { scope: Some(Scope::System), user: "operator".into(), project: String::new() };
+    let by =
+        Authority { scope: Some(Scope::System), user: "operator".into(), name: None, project: String::new() };
     let hold = Operation::Add(NewEntry { entry_type: "operator_hold".into(), ..NewEntry::default() });
     let (stamp, key) = (stamp(20), NodeKey::Uuid(uuid));
     let change = store.change_node(&key, &stamp, |locked| {

@@ -1,0 +1,67 @@
+//! The verdict of a site that has never had a cluster. It is about holds, and about no server.
+
+use apelora_api::{Finding, HoldSummary, Level, OpenEnum, Status};
+use apelora_maintenance::entry_types::POWER_LOCK;
+
+use crate::findings::finding;
+use crate::{Facts, LeaderView, notes};
+
+/// Returns the verdict of a site without a cluster. Of `facts`, only the targets and the database's majority count.
+pub fn verdict_on_holds(facts: &Facts<'_>, holds: HoldSummary) -> Status {
+    let mut findings = Vec::new();
+    let mut headline = headline(&holds);
+    if matches!(facts.watch, LeaderView::Unknown(_)) {
+        "This host cannot tell which nodes are held.".clone_into(&mut headline);
+        let sentence = "Its database has no majority, so no hold can be placed or released here. Ask a server on another \
+                        host, or connect this one to the others again.";
+        findings.push(finding("cannot_tell", Level::Unknown, sentence.to_owned()).needing_person().into());
+    }
+    findings.extend(overdue(&holds));
+    findings.extend(notes::about_messages(facts, "a hold is placed or released"));
+    findings.sort_by_key(|finding: &Finding| std::cmp::Reverse(finding.level.known()));
+    Status {
+        level: findings.first().map_or(OpenEnum::Known(Level::Protected), |worst| worst.level.clone()),
+        needs_person: findings.iter().any(|finding| finding.needs_person),
+        headline,
+        protected: 0,
+        servers: Vec::new(),
+        findings,
+        instances: 0,
+        down: Vec::new(),
+        holds: Some(holds),
+    }
+}
+
+fn headline(holds: &HoldSummary) -> String {
+    let now = match holds.nodes {
+        0 => "No node is held.".to_owned(),
+        nodes => format!(
+            "{} out of service, for {}.",
+            are(nodes, "node"),
+            amount(holds.entries.values().sum(), "hold")
+        ),
+    };
+    if holds.planned == 0 { now } else { format!("{now} {} planned.", are(holds.planned, "window")) }
+}
+
+/// As in a cluster, only an overdue power lock calls a person: somebody may still be at that server.
+fn overdue(holds: &HoldSummary) -> Option<Finding> {
+    let locks = holds.overdue.get(POWER_LOCK).copied().unwrap_or(0);
+    let draft = match holds.overdue.values().sum() {
+        0 => return None,
+        _ if locks > 0 => {
+            let sentence = format!("{} overdue. Ask whether the work has ended.", are(locks, "power lock"));
+            finding("lock_overdue", Level::AtRisk, sentence).needing_person()
+        }
+        all => finding("holds_overdue", Level::Protected, format!("{} overdue.", are(all, "hold"))),
+    };
+    Some(draft.with_command("apelora node maintenance list --overdue".to_owned()).into())
+}
+
+fn amount(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+fn are(number: u64, noun: &str) -> String {
+    format!("{} {}", amount(number, noun), if number == 1 { "is" } else { "are" })
+}
