@@ -383,6 +383,15 @@ impl<'a> Draft<'a> {
 
     fn delete_node(&mut self, may_release: &mut dyn FnMut(&Entry) -> bool) -> Result<Outcome, Denial> {
         self.check_release_all(may_release)?;
+        // A planned window never starts without its node.
+        let blockers: Vec<_> = self
+            .planned
+            .iter()
+            .filter_map(|window| find_blocker(self.actor, window, None, may_release))
+            .collect();
+        if !blockers.is_empty() {
+            return Err(Denial::Blocked(blockers));
+        }
         let released = std::mem::take(&mut self.entries);
         self.fault = None;
         // The node's history is deleted with the node. The audit trail stays.

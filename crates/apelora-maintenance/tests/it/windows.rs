@@ -7,7 +7,7 @@ use apelora_maintenance::{
 use time::macros::datetime;
 use time::{Duration, PrimitiveDateTime};
 
-use crate::support::{Node, add, authority, lessee, operator};
+use crate::support::{Node, add, authority, lessee, operator, owner};
 
 fn hour(hours: i64) -> PrimitiveDateTime {
     datetime!(2026-06-10 0:00) + Duration::hours(hours)
@@ -252,4 +252,17 @@ fn a_move_is_refused_for_another_person_a_started_window_and_an_overlap() {
     assert!(node.change(&start(Some(0), None), &operator()).is_err());
     node.change(&start(None, Some(6)), &operator()).unwrap();
     assert_eq!(node.locked.entries[0].planned_end(), Some(hour(6)));
+}
+
+#[test]
+fn only_who_may_cancel_a_planned_window_may_delete_its_node() {
+    let mut node = Node::new();
+    let with_reference = NewEntry { reference: Some("CHG-1".into()), ..request(Some(22), Some(26)) };
+    node.change(&Operation::Add(with_reference), &operator()).unwrap();
+    let Err(Denial::Blocked(blockers)) = node.change(&Operation::DeleteNode, &owner()) else {
+        panic!("deleted")
+    };
+    assert_eq!(blockers[0].uuid, node.locked.planned[0].uuid);
+    assert!(node.change_with_policy(&Operation::DeleteNode, &operator(), &mut |_| false).is_err());
+    node.change(&Operation::DeleteNode, &operator()).unwrap();
 }
