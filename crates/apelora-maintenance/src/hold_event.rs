@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::entry_types::SCHEDULED_WINDOW;
+use crate::entry_types::{LEGAL_HOLD, SCHEDULED_WINDOW};
 use crate::{AuditEvent, CONDUCTOR, MaintenanceAction, Plan, json};
 
 /// Maximum length of a reason or a note in an event, in characters. A message has no room for more.
@@ -102,6 +102,7 @@ impl AuditEvent {
 
     fn hold_event(&self, change: HoldChange, entry: &Value) -> HoldEvent {
         let text = |value: &Value| value.as_str().map(|text| text.chars().take(TEXT_MAX_CHARS).collect());
+        let public_text = |value: &Value| text(value).filter(|_| entry["type"] != LEGAL_HOLD);
         let author = text(&entry["asserted_by_name"]).or_else(|| text(&entry["asserted_by"]));
         HoldEvent {
             change,
@@ -111,8 +112,8 @@ impl AuditEvent {
             user: author
                 .filter(|_| self.actor.user == CONDUCTOR)
                 .unwrap_or_else(|| self.actor.label().to_owned()),
-            reason: text(&entry["reason"]),
-            note: text(&self.evidence["note"]),
+            reason: public_text(&entry["reason"]),
+            note: public_text(&self.evidence["note"]),
             times: window_times(entry).filter(|_| change != HoldChange::Entry { released: true }),
         }
     }

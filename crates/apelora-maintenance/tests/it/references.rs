@@ -158,3 +158,22 @@ fn a_legal_hold_ends_only_with_a_note_and_tenants_see_none_of_its_text() {
         assert!(!event.event.contains("secret"), "{}", event.event);
     }
 }
+
+#[test]
+fn a_legal_holds_reason_and_note_are_in_no_event_for_a_message() {
+    let mut node = Node::new();
+    let hold = NewEntry {
+        entry_type: "legal_hold".into(),
+        reason: Some("secret".into()),
+        reference: Some("CASE-7".into()),
+        ..NewEntry::default()
+    };
+    let placed = node.change(&Operation::Add(hold), &operator()).unwrap();
+    let release = Operation::Release { entry: node.locked.entries[0].uuid, note: Some("secret".into()) };
+    let released = node.change(&release, &operator()).unwrap();
+    for plan in [placed, released] {
+        let [event] = &plan.hold_events()[..] else { panic!("{plan:?}") };
+        assert_eq!((event.entry_type.as_str(), &event.reason, &event.note), ("legal_hold", &None, &None));
+        assert!(plan.audit()[0].evidence.to_string().contains("secret"));
+    }
+}
