@@ -19,7 +19,7 @@ use crate::config::resolve::truth;
 const FILE_MAX: u64 = 1 << 20;
 const LIMITS: YamlLimits = YamlLimits { nesting: 16, values: 100_000 };
 /// Each variable, with the keys that give its value. The first key that is set counts.
-const KEYS: [(&str, &[&str]); 20] = [
+const KEYS: [(&str, &[&str]); 21] = [
     ("OS_ENDPOINT", &["baremetal_endpoint_override", "baremetal_endpoint", "endpoint_override", "endpoint"]),
     ("OS_AUTH_TYPE", &["auth_type", "auth_plugin"]),
     ("OS_AUTH_URL", &["auth_url"]),
@@ -35,15 +35,19 @@ const KEYS: [(&str, &[&str]); 20] = [
     ("OS_SYSTEM_SCOPE", &["system_scope"]),
     ("OS_TOKEN", &["token", "auth_token"]),
     ("OS_APPLICATION_CREDENTIAL_ID", &["application_credential_id"]),
+    ("OS_APPLICATION_CREDENTIAL_NAME", &["application_credential_name"]),
     ("OS_APPLICATION_CREDENTIAL_SECRET", &["application_credential_secret"]),
     ("OS_PASSWORD", &["password"]),
     ("OS_CACERT", &["cacert"]),
-    ("OS_REGION_NAME", &["baremetal_region_name", "region_name", "regions"]),
+    ("OS_REGION_NAME", &["baremetal_region_name", "region_name"]),
     ("OS_INTERFACE", &["baremetal_interface", "interface", "endpoint_type"]),
 ];
 /// The variables of the shell that may complete an entry. The others would name another server or account.
 const FROM_SHELL: [&str; 5] =
     ["OS_PASSWORD", "OS_APPLICATION_CREDENTIAL_SECRET", "OS_CACERT", "OS_REGION_NAME", "OS_INTERFACE"];
+
+/// The keys whose values are never searched for `{key}`, and never put into another value.
+const SECRETS: [&str; 4] = ["password", "token", "auth_token", "application_credential_secret"];
 
 type Environment = [(OsString, OsString)];
 /// A path, and the document in it unless the file is empty.
@@ -74,7 +78,7 @@ pub(super) fn read(name: &str, environment: &Environment) -> Result<(OpenStackEn
     let secure = cloud.find_file("secure", "OS_CLIENT_SECURE_FILE", environment)?.and_then(|(_, file)| file);
     let clouds: Vec<_> =
         [&file, &secure].into_iter().filter_map(|file| get(file.as_ref()?, "clouds")).collect();
-    let entries: Vec<_> = clouds.iter().filter_map(|clouds| get(clouds, name)).collect();
+    let mut entries: Vec<_> = clouds.iter().filter_map(|clouds| get(clouds, name)).collect();
     if entries.is_empty() {
         let names: Vec<_> = clouds.iter().flat_map(|clouds| pairs(clouds)).map(|(name, _)| name).collect();
         let known = if names.is_empty() { "none below `clouds:`".to_owned() } else { names.join(", ") };
@@ -83,17 +87,20 @@ pub(super) fn read(name: &str, environment: &Environment) -> Result<(OpenStackEn
     let origin = format!("cloud '{name}' in {}", path.display());
     let profile =
         entries.iter().rev().find_map(|entry| text(get(entry, "profile").or_else(|| get(entry, "cloud"))?));
+    let public = match profile {
+        Some(_) => cloud.find_file("clouds-public", "", environment)?.and_then(|(_, file)| file),
+        None => None,
+    };
     if let Some(profile) = profile {
-        let public = cloud.find_file("clouds-public", "", environment)?.and_then(|(_, file)| file);
         match public.as_ref().and_then(|file| get(get(file, "public-clouds")?, profile)) {
-            Some(entry) => cloud.add(entry, false),
+            Some(entry) => entries.insert(0, entry),
             None => cloud.warnings.push(format!("the profile '{profile}' is in no clouds-public.yaml")),
         }
     }
-    for entry in entries {
+    for entry in &entries {
         cloud.add(entry, false);
     }
-    match cloud.variables(environment) {
+    match cloud.choose_region(&entries, environment).and_then(|()| cloud.variables(environment)) {
         Ok(variables) => {
             Ok((variables, cloud.warnings.iter().map(|text| format!("{origin}: {text}")).collect()))
         }
@@ -133,14 +140,7 @@ impl Cloud {
         for (key, value) in &pairs {
             let key = key.replace('-', "_");
             let is_known = KEYS.iter().any(|(_, keys)| keys.contains(&key.as_str()));
-            let single = match &value.value {
-                // The first region is the default.
-                YamlValue::Sequence(regions) if key == "regions" => {
-                    regions.first().map(|region| get(region, "name").unwrap_or(region))
-                }
-                YamlValue::Scalar { .. } => Some(*value),
-                _ => None,
-            };
+            let single = Some(*value).filter(|value| matches!(value.value, YamlValue::Scalar { .. }));
             // An entry has many keys for other services, and `auth` has none.
             if is_auth && !is_known {
                 self.warnings.push(format!("the key in line {} is unknown and left out", value.line));
@@ -156,7 +156,55 @@ impl Cloud {
         }
     }
 
+    /// Chooses among the entry's `regions`, and adds the `values` of that region. The first one is the default.
+    fn choose_region(&mut self, entries: &[&Yaml], environment: &Environment) -> Result<(), String> {
+        let listed =
+            entries.iter().rev().find_map(|entry| get(entry, "regions")).map(|regions| &regions.value);
+        let regions = if let Some(YamlValue::Sequence(regions)) = listed { regions.as_slice() } else { &[] };
+        let regions: Vec<_> = regions
+            .iter()
+            .filter_map(|region| Some((text(get(region, "name").unwrap_or(region))?, region)))
+            .collect();
+        let Some((first, _)) = regions.first() else { return Ok(()) };
+        let shell = variable(environment, "OS_REGION_NAME").and_then(|name| name.to_str());
+        let wanted = shell.or(self.values.get("region_name").map(String::as_str)).unwrap_or(first).to_owned();
+        match regions.iter().find(|(name, _)| *name == wanted) {
+            Some((_, region)) => get(region, "values").into_iter().for_each(|values| self.add(values, false)),
+            None if shell.is_some() => {
+                let names: Vec<_> = regions.iter().map(|(name, _)| *name).collect();
+                return Err(format!(
+                    "OS_REGION_NAME is '{wanted}', but its regions are {}",
+                    names.join(", ")
+                ));
+            }
+            None => {}
+        }
+        self.values.insert("region_name".to_owned(), wanted);
+        Ok(())
+    }
+
+    /// Replaces `{key}` by the value of that key, and `~` in `cacert` by the home folder.
+    fn expand(&mut self, environment: &Environment) {
+        let shell = |name| variable(environment, name).and_then(|value| value.to_str());
+        let mut known = self.values.clone();
+        known.retain(|key, _| !SECRETS.contains(&key.as_str()));
+        if let Some(region) = shell("OS_REGION_NAME") {
+            known.entry("region_name".to_owned()).or_insert_with(|| region.to_owned());
+        }
+        for (_, value) in self.values.iter_mut().filter(|(key, _)| known.contains_key(*key)) {
+            *value = known
+                .iter()
+                .fold(value.clone(), |text, (key, part)| text.replace(&format!("{{{key}}}"), part));
+        }
+        if let Some((path, home)) = self.values.get_mut("cacert").zip(shell("HOME"))
+            && path.starts_with("~/")
+        {
+            path.replace_range(..1, home);
+        }
+    }
+
     fn variables(&mut self, environment: &Environment) -> Result<OpenStackEnv, String> {
+        self.expand(environment);
         let own = |name: &str| {
             let (_, keys) = KEYS.iter().find(|(variable, _)| *variable == name)?;
             // An id overrides a name, but `domain_id` must not override `user_domain_name`.
@@ -301,6 +349,29 @@ mod tests {
             panic!("no password")
         };
         assert_eq!((name.as_str(), password.expose_secret()), ("ada", "pw"));
+    }
+
+    #[test]
+    fn the_shell_chooses_a_region_whose_values_and_name_complete_the_entry() {
+        let file = "clouds:\n  lab:\n    cacert: ~/ca.pem\n    auth_type: v3applicationcredential\n    \
+                    auth: {auth_url: 'https://{region_name}.k', username: ada, application_credential_name: ci, \
+                    application_credential_secret: '{username}'}\n    \
+                    regions: [one, {name: two, values: {baremetal_endpoint_override: 'https://two.a'}}]\n";
+        for (shell, region, endpoint) in
+            [(&[][..], "one", None), (&[("OS_REGION_NAME", "two")], "two", Some("https://two.a"))]
+        {
+            let (cloud, warnings) = lab(&[("clouds.yaml", file)], shell).unwrap();
+            assert_eq!((cloud.endpoint.as_deref(), warnings), (endpoint, vec![]));
+            assert!(cloud.ca_file.is_some_and(|path| path.is_absolute() && path.ends_with("ca.pem")));
+            let Auth::Keystone(login) = cloud.auth else { panic!("{:?}", cloud.auth) };
+            assert_eq!((login.url, login.region.as_deref()), (format!("https://{region}.k"), Some(region)));
+            let LoginCredentials::NamedApplicationCredential { name, secret, .. } = login.credentials else {
+                panic!("no credential")
+            };
+            assert_eq!((name.as_str(), secret.expose_secret()), ("ci", "{username}"));
+        }
+        let error = lab(&[("clouds.yaml", file)], &[("OS_REGION_NAME", "Two")]).unwrap_err();
+        assert!(error.ends_with("OS_REGION_NAME is 'Two', but its regions are one, two"), "{error}");
     }
 
     #[test]
