@@ -217,3 +217,18 @@ def test_with_a_server_that_offers_only_version_1_0(
     ]:
         assert "upgrade it" in anna.text(*arguments, code=1)
     assert [row["Result"] for row in anna("remove", "n1", "n2", "--reason", "power")] == ["released", "unchanged"]
+
+
+def test_a_window_is_moved_by_its_author(anna: Operator, ben: Operator) -> None:
+    done = anna.cli.run("node", "maintenance", "add", "n1", "n2", *WINDOW, "--ref", "CHG-1", *SATURDAY)
+    assert "In local time: from " in done.stderr and "switches the server on again" in done.stderr
+    next_week = ("move", "--ref", "CHG-1", "--from", "2090-01-14T21:00Z")
+    assert ben.change(*next_week, code=1) == ["refused", "refused"]
+    assert anna.change(*next_week) == ["moved", "moved"]
+    assert anna.change("move", "n1", "--until", "6h") + anna.change("move", "n2", "--until", "4h") == [
+        "moved",
+        "unchanged",
+    ]
+    assert [(row["From"], row["Until"]) for row in anna("list", "--planned")] == [
+        ("2090-01-14T21:00:00+00:00", f"2090-01-15T0{hour}:00:00+00:00") for hour in (3, 1)
+    ]

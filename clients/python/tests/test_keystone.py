@@ -80,3 +80,13 @@ def test_scenario_6_holds_across_a_lease_change(people, run):
         assert "not asserted by your project" in run(people.lessee_b, "remove", what).stderr
     rows(run(people.owner, "remove", hold["UUID"]))
     assert rows(run(people.operator, "list")) == []
+
+
+def test_people_have_names(people):
+    operator = identity.Person(people.server, people.operator.name)
+    operator.openstack("node", "maintenance", "add", identity.NODE, "--type", "operator_hold")
+    listing = ("node", "maintenance", "list", identity.NODE, "--author", operator.name)
+    assert operator.name in operator.openstack(*listing)
+    [row] = json.loads(operator.openstack(*listing, "--long", "-f", "json"))
+    assert row["Asserted By"] == identity.persona(operator.name)["user_id"]
+    assert operator.name in operator.openstack("node", "maintenance", "remove", identity.NODE, "--all", "-f", "value")

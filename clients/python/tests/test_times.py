@@ -67,3 +67,38 @@ def test_an_age_counts_backwards() -> None:
 def test_what_is_not_one_time_is_refused(text: str, words: str) -> None:
     with pytest.raises(ValueError, match=words):
         times.moment(text, NOW)
+
+
+def readings(start: str, end: str) -> list[list[str]]:
+    """Follow each advice of a refusal, and return the times that result."""
+    with pytest.raises(ValueError, match="Give the times that you mean") as refusal:
+        times.period(start, end, NOW)
+    advice = (line.split()[-3::2] for line in str(refusal.value).splitlines()[1:])
+    return [[f"{one:%m-%d %H:%M}" for one in times.period(*pair, NOW)] for pair in advice]
+
+
+def test_a_zone_on_only_one_time_is_refused_with_both_readings() -> None:
+    for start in ("2027-07-05 22:00 UTC", "2027-07-05T22:00Z"):
+        assert readings(start, "02:00") == [["07-05 22:00", "07-06 00:00"], ["07-05 22:00", "07-06 02:00"]]
+    assert readings("2027-07-05 22:00", "02:00 UTC") == [["07-05 20:00", "07-06 02:00"], ["07-05 22:00", "07-06 02:00"]]
+
+
+def test_a_start_that_has_just_passed_is_refused_with_both_readings() -> None:
+    assert readings("Sat 12:58", "4h") == [["01-09 11:58", "01-09 15:58"], ["01-16 11:58", "01-16 15:58"]]
+    assert readings("12:58", "4h") == [["01-09 11:58", "01-09 15:58"], ["01-10 11:58", "01-10 15:58"]]
+    assert readings("Fri 22:00", "Sun 22:00")[0] == ["01-08 21:00", "01-10 21:00"]
+
+
+@pytest.mark.parametrize(
+    ("start", "end", "local"),
+    [
+        ("22:00 UTC", "4h", "from Sat 2027-01-09 23:00 CET until Sun 2027-01-10 03:00 CET"),
+        ("2027-01-09T22:00+01:00", "02:00", "from Sat 2027-01-09 22:00 CET until Sun 2027-01-10 02:00 CET"),
+        ("09:00", "18:00", "from Sun 2027-01-10 09:00 CET until Sun 2027-01-10 18:00 CET"),
+        ("Sat 06:00", "4h", "from Sat 2027-01-16 06:00 CET until Sat 2027-01-16 10:00 CET"),
+        ("today 12:58", "1h", "from Sat 2027-01-09 12:58 CET until Sat 2027-01-09 13:58 CET"),
+        ("2h", "1h", "from Sat 2027-01-09 15:00 CET until Sat 2027-01-09 16:00 CET"),
+    ],
+)
+def test_times_with_one_reading_pass(start: str, end: str, local: str) -> None:
+    assert times.period(start, end, NOW).in_local_time() == f"In local time: {local}."

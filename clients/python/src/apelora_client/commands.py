@@ -1,4 +1,4 @@
-"""The commands ``baremetal node maintenance add``, ``list`` and ``remove``.
+"""The commands ``baremetal node maintenance add``, ``move``, ``list`` and ``remove``.
 
 They exist for ``openstack`` and for the standalone ``baremetal``.
 """
@@ -19,13 +19,14 @@ from osc_lib import exceptions
 from osc_lib.command import command
 
 from . import outcome, selection, times
-from .api import MaintenanceApi
+from .api import SCHEDULED_WINDOW, MaintenanceApi
 from .entry import NodeMaintenanceEntry, quoted
 from .filters import EntryFilter
 from .outcome import (
     AMENDED,
     CANCELLED,
     HELD,
+    MOVED,
     NOT_TRIED,
     PARTLY_RELEASED,
     PLANNED,
@@ -37,7 +38,8 @@ from .outcome import (
 )
 
 DRY_RUN = {
-    result: f"would be {result}" for result in (HELD, PLANNED, AMENDED, RELEASED, CANCELLED, PARTLY_RELEASED, REFUSED)
+    result: f"would be {result}"
+    for result in (HELD, PLANNED, AMENDED, MOVED, RELEASED, CANCELLED, PARTLY_RELEASED, REFUSED)
 }
 """The results as a dry run tells them."""
 
@@ -79,6 +81,7 @@ ALL: dict[str, Callable[[NodeMaintenanceEntry], Any]] = LONG | {
     "From": lambda entry: Text(_text(entry.starts_at)),
     "Until": lambda entry: Text(_text(entry.until)),
     "Overdue": lambda entry: entry.is_overdue,
+    "Author": lambda entry: Text(entry.author),
 }
 """The columns that ``--column`` can name."""
 
@@ -105,9 +108,7 @@ class ListMaintenance(command.Lister):
         )
         parser.add_argument("--long", action="store_true", help="Show also who asserted each entry, and when")
         group = parser.add_argument_group("filters", "Several filters hold together.")
-        group.add_argument(
-            "--author", metavar="<user>", help="Asserted by this user. With Keystone, give the user's id"
-        )
+        group.add_argument("--author", metavar="<user>", help="Asserted by the user with this name or id")
         group.add_argument("--older-than", metavar="<age>", help="Older than a duration such as 90d, or than a time")
         group.add_argument("--type", metavar="<type>", help="Of this type")
         group.add_argument("--ref", metavar="<reference>", type=str.strip, help="With exactly this reference")
@@ -148,7 +149,10 @@ def _filter(args: argparse.Namespace) -> EntryFilter:
         raise exceptions.CommandError("--stale lists all nodes: leave the node out")
     _refuse_empty(args, "author", "type", "ref", "text")
     now = _now()
-    before = _moment("--older-than", args.older_than, now, before=True)
+    try:
+        before = None if args.older_than is None else times.moment(args.older_than, now, before=True)
+    except ValueError as why:
+        raise exceptions.CommandError(f"--older-than: {why}") from why
     if before and before > now:
         raise exceptions.CommandError(f"--older-than: {args.older_than} is in the future. Give a duration such as 90d")
     return EntryFilter(
@@ -172,11 +176,12 @@ def _default_columns(args: argparse.Namespace, entries: Sequence[NodeMaintenance
     is_table = args.formatter == "table"
     if not (is_table or args.all_nodes or args.planned):
         return list(LONG if args.long else SHORT)
+    has_names = is_table and any(entry.asserted_by_name for entry in entries)
     if args.long:
-        return list(ALL_NODES)
+        return [name for name in ALL_NODES if has_names or name != "Author"]
     when = [name for name in ("From", "Until") if not is_table or any(str(ALL[name](entry)) for entry in entries)]
     fleet = ["Node", "Asserted At"] if args.all_nodes else []
-    return [*SHORT, "Asserted By", "Reference", *when, *fleet]
+    return [*SHORT, "Author" if has_names else "Asserted By", "Reference", *when, *fleet]
 
 
 class ChangeMaintenance(command.Lister):
@@ -213,6 +218,10 @@ class ChangeMaintenance(command.Lister):
         """Say why the command has failed although no node was refused."""
         return None
 
+    def notes(self, nodes: Sequence[str], args: argparse.Namespace) -> Iterable[str]:
+        """Return what a person should read beside the table."""
+        return ()
+
     def take_action(self, parsed_args: argparse.Namespace) -> tuple[Sequence[str], Iterable[Any]]:
         """Change the nodes and return the table."""
         self.check(parsed_args)
@@ -234,6 +243,9 @@ class ChangeMaintenance(command.Lister):
             print(", ".join(f"{n} {words.get(result, result)}" for result, n in counts.items()), file=sys.stderr)
         if failure:
             print(failure, file=sys.stderr)
+        if parsed_args.formatter == "table":
+            for note in filter(None, self.notes(nodes, parsed_args)):
+                print(Text(note), file=sys.stderr)
         return ("Node", "Result", "UUID", "Details"), [
             (node, words.get(row.result, row.result), " ".join(row.uuids), Text(row.details))
             for node, row in rows.items()
@@ -308,8 +320,7 @@ class AddMaintenance(ChangeMaintenance):
         _refuse_empty(args, "ref")
         # Once, so that all nodes get the same times.
         now = _now()
-        starts_at = _moment("--from", args.starts_at, now)
-        until = _moment("--until", args.until, now, starts_at)
+        starts_at, until = _period(args, now)
         extra = utils.key_value_pairs_to_dict(args.extra)
         args.wanted = Wanted(args.type, args.reason or None, extra, args.ref, starts_at, until)
         if problem := args.wanted.problem(now):
@@ -335,6 +346,96 @@ class AddMaintenance(ChangeMaintenance):
                 raise
             return outcome.duplicate(there, wanted, api.caller(), message)
         return outcome.added(entry, before or [])
+
+    def notes(self, nodes: Sequence[str], args: argparse.Namespace) -> Iterable[str]:
+        """Return the local times, and what a window or a power lock does not prevent."""
+        yield times.Period(args.wanted.starts_at, args.wanted.until).in_local_time()
+        if args.wanted.is_window:
+            yield (
+                "A window ends by itself, even during work. Where Ironic manages the node, it then switches the server "
+                "on again. For work on hardware, also add a power_lock."
+            )
+        if args.type == outcome.POWER_LOCK and not args.dry_run:
+            app: Any = self.app
+            for node, work in selection.busy(nodes, app.client_manager.baremetal):
+                yield (
+                    f"Warning: Ironic is at work on {node} ({work}), and may still switch the server on or reset it. "
+                    "Wait for that to end before you touch the server."
+                )
+
+
+class MoveMaintenance(ChangeMaintenance):
+    """Give your window other times, on one node or on many"""
+
+    last = times.Period(None, None)
+    """The new times of the last window that was moved."""
+
+    def get_parser(self, prog_name: str) -> argparse.ArgumentParser:
+        """Return the parser of the command."""
+        parser = super().get_parser(prog_name)
+        parser.add_argument("nodes", metavar="<node>", nargs="*", help="Names or UUIDs of the nodes")
+        parser.add_argument(
+            "--ref",
+            metavar="<reference>",
+            type=str.strip,
+            help="Move the windows with this reference. Without nodes and filters: on all nodes",
+        )
+        parser.add_argument(
+            "--window", metavar="<uuid>", type=str.lower, help="Move this window, if a node has several"
+        )
+        parser.add_argument(
+            "--from", dest="starts_at", metavar="<time>", help="New start. Without --until, the window keeps its length"
+        )
+        parser.add_argument(
+            "--until",
+            metavar="<time>",
+            help="New end, as a time or as a duration from the start. If the window has started, from now",
+        )
+        return parser
+
+    def check(self, args: argparse.Namespace) -> None:
+        """Refuse options that do not fit together, before anything is sent."""
+        _refuse_empty(args, "ref", "window")
+        args.now = _now()
+        if not any(_period(args, args.now)):
+            raise exceptions.CommandError("Give --from, --until or both")
+
+    def select(self, api: MaintenanceApi, args: argparse.Namespace) -> list[str]:
+        """Return the nodes to change."""
+        api.check_supported({"type": SCHEDULED_WINDOW})
+        if args.nodes or selection.is_given(args) or not (args.ref or args.window):
+            return super().select(api, args)
+        found = [entry for entry in _of_all_nodes(api, args.ref, SCHEDULED_WINDOW) if args.window in {None, entry.id}]
+        if not found:
+            raise exceptions.CommandError("Nothing was moved: there is no such window. `list --planned` shows them")
+        return sorted({entry.node_name or entry.node_id for entry in found})
+
+    def change(self, api: MaintenanceApi, node: str, args: argparse.Namespace) -> Outcome:
+        """Move the window of one node. The caller's own comes before those of others."""
+        windows = [
+            entry
+            for entry in _entries(api, node, planned_too=True)
+            if entry.type == SCHEDULED_WINDOW
+            and args.ref in {None, entry.reference}
+            and args.window in {None, entry.id}
+        ]
+        match [window for window in windows if window.is_own] or windows:
+            case []:
+                return Outcome(REFUSED, details="no such window")
+            case [window]:
+                period = _period(args, args.now, max(times.read(window.starts_at) or args.now, args.now))
+                if args.dry_run:
+                    return outcome.predicted_move(window, period, args.now)
+                moved = NodeMaintenanceEntry.move(api, quoted(node), window.id, *period)
+                self.last = times.Period(times.read(moved.starts_at), times.read(moved.until))
+                return outcome.moved(window, moved.extra)
+            case several:
+                details = f"several windows; choose one with --window or --ref: {outcome.describe(several)}"
+                return Outcome(REFUSED, [window.id for window in several], details)
+
+    def notes(self, nodes: Sequence[str], args: argparse.Namespace) -> Iterable[str]:
+        """Return the local times."""
+        return [self.last.in_local_time()]
 
 
 class RemoveMaintenance(ChangeMaintenance):
@@ -375,6 +476,9 @@ class RemoveMaintenance(ChangeMaintenance):
             metavar="<text>",
             help="Why this is safe. Needed for a legal hold, and for somebody else's power lock",
         )
+        parser.add_argument(
+            "--yes", action="store_true", help="Do not ask on a terminal before --ref ends the holds of several people"
+        )
         return parser
 
     def check(self, args: argparse.Namespace) -> None:
@@ -400,11 +504,15 @@ class RemoveMaintenance(ChangeMaintenance):
     def select(self, api: MaintenanceApi, args: argparse.Namespace) -> list[str]:
         """Return the nodes to change."""
         api.check_supported({"reference": args.ref})
-        if args.nodes or selection.is_given(args) or not args.ref:
-            return super().select(api, args)
-        # The planned windows first, so that one that starts in between is found.
-        filters = [EntryFilter(reference=args.ref, type=args.type, planned=planned) for planned in (True, False)]
-        found = [entry for wanted in filters for entry in NodeMaintenanceEntry.of_all_nodes(api, wanted)]
+        is_named = bool(args.nodes or selection.is_given(args) or not args.ref)
+        nodes = super().select(api, args) if is_named else self._nodes_with_reference(api, args)
+        if args.ref and not (args.yes or args.dry_run) and sys.stdin.isatty() and sys.stderr.isatty():
+            found = (entry for entry in _of_all_nodes(api, args.ref, args.type) if _is_chosen(entry, args))
+            _confirm_if_shared([entry for entry in found if entry.node_name in nodes or entry.node_id in nodes])
+        return nodes
+
+    def _nodes_with_reference(self, api: MaintenanceApi, args: argparse.Namespace) -> list[str]:
+        found = _of_all_nodes(api, args.ref, args.type)
         if not found:
             raise exceptions.CommandError(f"{_no_match(args)}. `list --all-nodes` shows the entries")
         return sorted({entry.node_name or entry.node_id for entry in found})
@@ -437,6 +545,23 @@ class RemoveMaintenance(ChangeMaintenance):
     def failure(self, results: Iterable[str], args: argparse.Namespace) -> str | None:
         """Say so if a reference or a reason matches on no node. If the nodes are free, it was released before."""
         return _no_match(args) if self.is_held and not args.all and set(results) == {UNCHANGED} else None
+
+
+def _confirm_if_shared(entries: Sequence[NodeMaintenanceEntry]) -> None:
+    """Ask before a reference ends the holds of several people. One of them may have used it for other work."""
+    if len({entry.asserted_by for entry in entries}) < 2:
+        return
+    for hold, count in Counter(outcome.describe([entry]) for entry in entries).items():
+        print(f"{count} of {Text(hold)}", file=sys.stderr)
+    print("These holds belong to several people. End them all? [y/N] ", end="", file=sys.stderr, flush=True)
+    if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
+        raise exceptions.CommandError("Nothing was released. Name nodes, --type or --reason to release fewer")
+
+
+def _of_all_nodes(api: MaintenanceApi, reference: str | None, type: str | None) -> list[NodeMaintenanceEntry]:
+    """Return planned windows and then active entries, so that a window that starts in between is found."""
+    filters = [EntryFilter(reference=reference, type=type, planned=planned) for planned in (True, False)]
+    return [entry for wanted in filters for entry in NodeMaintenanceEntry.of_all_nodes(api, wanted)]
 
 
 def _release(api: MaintenanceApi, entry: NodeMaintenanceEntry, args: argparse.Namespace) -> str | None:
@@ -482,18 +607,11 @@ def _now() -> datetime.datetime:
     return datetime.datetime.now(datetime.UTC).replace(microsecond=0)
 
 
-def _moment(
-    option: str,
-    text: str | None,
-    now: datetime.datetime,
-    base: datetime.datetime | None = None,
-    *,
-    before: bool = False,
-) -> datetime.datetime | None:
+def _period(args: argparse.Namespace, now: datetime.datetime, base: datetime.datetime | None = None) -> times.Period:
     try:
-        return None if text is None else times.moment(text, now, base, before=before)
+        return times.period(args.starts_at, args.until, now, base)
     except ValueError as why:
-        raise exceptions.CommandError(f"{option}: {why}") from why
+        raise exceptions.CommandError(str(why)) from why
 
 
 def _text(value: object) -> str:

@@ -1,6 +1,7 @@
 """The maintenance entry of a node as a resource of openstacksdk."""
 
 import builtins
+import datetime
 import urllib.parse
 from collections.abc import Iterator
 from typing import Any, Self
@@ -8,7 +9,8 @@ from typing import Any, Self
 from keystoneauth1 import adapter
 from openstack import exceptions, resource
 
-from .api import MaintenanceApi
+from . import times
+from .api import SCHEDULED_WINDOW, MaintenanceApi
 from .filters import EntryFilter
 
 ALL_NODES = "/apelora/v1/maintenance"
@@ -52,6 +54,8 @@ class NodeMaintenanceEntry(resource.Resource):
     scope = resource.Body("scope")
     #: The user who asserted it. ``None`` if the caller may not know.
     asserted_by = resource.Body("asserted_by")
+    #: The name of that user, if ``asserted_by`` is an id. ``None`` if it is not known, or the caller may not know.
+    asserted_by_name = resource.Body("asserted_by_name")
     #: The project of that user. ``None`` if the caller may not know.
     asserted_by_project = resource.Body("asserted_by_project")
     #: When it was asserted: ISO 8601, UTC.
@@ -66,6 +70,8 @@ class NodeMaintenanceEntry(resource.Resource):
     starts_at = resource.Body("from", alias="_from_in_extra")
     #: When a window ends, or when another hold becomes overdue: ISO 8601 with a zone.
     until = resource.Body("until", alias="_until_in_extra")
+    #: In a request: the uuid of the caller's window that gets these times.
+    moves = resource.Body("moves")
     #: Whether it is a window that has not started. ``list(is_planned=True)`` lists these instead of active entries.
     is_planned = resource.Body("planned")
     #: Whether the caller asserted it. ``None`` before version 1.1 of the API.
@@ -76,6 +82,12 @@ class NodeMaintenanceEntry(resource.Resource):
     node_name = resource.Body("node_name")
     #: Whether its project no longer owns or leases the node. Only :meth:`of_all_nodes` sets it.
     is_stale = resource.Body("stale")
+
+    @property
+    def author(self) -> str | None:
+        """The name of the user who asserted it, or else the id."""
+        name: str | None = self.asserted_by_name or self.asserted_by
+        return name
 
     # A request has the times as fields of their own, and an answer has them in `extra`.
     @property
@@ -112,6 +124,19 @@ class NodeMaintenanceEntry(resource.Resource):
                 return
             # Only the marker: behind a proxy, the link may name another address.
             query["marker"] = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(page["next"]).query))["marker"]
+
+    @classmethod
+    def move(
+        cls,
+        session: adapter.Adapter,
+        node_id: str,
+        uuid: str,
+        starts_at: datetime.datetime | str | None,
+        until: datetime.datetime | str | None,
+    ) -> Self:
+        """Give the caller's window other times, and return it."""
+        given = {name: times.iso(time) for name, time in (("starts_at", starts_at), ("until", until)) if time}
+        return cls.new(node_id=node_id, type=SCHEDULED_WINDOW, moves=uuid, **given).create(session)
 
     @classmethod
     def delete_all(cls, session: adapter.Adapter, node_id: str) -> None:

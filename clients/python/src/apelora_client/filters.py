@@ -18,7 +18,7 @@ class EntryFilter:
     type: str | None = None
     #: Exactly this reference.
     reference: str | None = None
-    #: Asserted by exactly this user. With Keystone, it is the user's id.
+    #: Asserted by the user with exactly this name or id.
     author: str | None = None
     #: This text in the reason, the reference or the node's name, in upper or lower case.
     text: str | None = None
@@ -48,7 +48,7 @@ class EntryFilter:
         return (
             self.type in {None, entry.type}
             and self.reference in {None, entry.reference}
-            and self.author in {None, entry.asserted_by}
+            and self.author in {None, entry.asserted_by, entry.author}
             and (self.text is None or any(self.text.lower() in text.lower() for text in texts if text))
             and (self.before is None or asserted_at < self.before)
             and (self.since is None or asserted_at >= self.since)

@@ -13,6 +13,7 @@ from .entry import NodeMaintenanceEntry
 HELD = "held"
 PLANNED = "planned"
 AMENDED = "amended"
+MOVED = "moved"
 RELEASED = "released"
 CANCELLED = "cancelled"
 PARTLY_RELEASED = "partly released"
@@ -90,6 +91,24 @@ def added(entry: NodeMaintenanceEntry, before: Iterable[NodeMaintenanceEntry]) -
     if old is None:
         return Outcome(PLANNED if entry.is_planned else HELD, [entry.id], _period(entry.extra))
     return _changed(old, entry.reason, entry.extra)
+
+
+def moved(window: NodeMaintenanceEntry, extra: Mapping[str, Any]) -> Outcome:
+    """Tell what became of a window that now has the times in ``extra``."""
+    new, old = _period(extra), _period(window.extra)
+    return Outcome(UNCHANGED, [window.id], new) if new == old else Outcome(MOVED, [window.id], f"{new}; was {old}")
+
+
+def predicted_move(window: NodeMaintenanceEntry, period: times.Period, now: datetime.datetime) -> Outcome:
+    """Tell what the service would do with a move. Overlaps with other windows are not checked."""
+    if window.is_own is False:
+        return Outcome(REFUSED, [window.id], f"Only its author can move {describe([window])}")
+    start, end = times.read(window.starts_at), times.read(window.until)
+    if not window.is_planned and period.start not in {None, start} and (not period.end or (period.start or now) > now):
+        return Outcome(REFUSED, [window.id], "The window has started: leave --from out, or remove it first")
+    new_start = max(period.start, now) if period.start and window.is_planned else start
+    until = period.end or (new_start + (end - start) if new_start and start and end else end)
+    return moved(window, {"from": times.iso(new_start), "until": times.iso(until)})
 
 
 def duplicate(there: NodeMaintenanceEntry, wanted: Wanted, caller: Caller, message: str) -> Outcome:
@@ -200,7 +219,7 @@ def describe(entries: Iterable[NodeMaintenanceEntry]) -> str:
     """Name entries for people, for example ``operator_hold CHG-2211 of anna (row C power)``."""
 
     def words(entry: NodeMaintenanceEntry) -> Iterable[str]:
-        author = entry.asserted_by and f"of {entry.asserted_by}"
+        author = entry.author and f"of {entry.author}"
         period = _period(entry.extra or {}) if entry.type == SCHEDULED_WINDOW else ""
         return filter(
             None, (entry.type or entry.id, entry.reference, author, period, entry.reason and f"({entry.reason})")
@@ -220,7 +239,7 @@ def _has_control_character(text: str) -> bool:
 
 
 def _since(entry: NodeMaintenanceEntry) -> str:
-    return f"asserted at {entry.asserted_at} by {entry.asserted_by or '(hidden)'}"
+    return f"asserted at {entry.asserted_at} by {entry.author or '(hidden)'}"
 
 
 def _period(extra: Mapping[str, Any]) -> str:

@@ -65,6 +65,21 @@ class Proxy(_proxy.Proxy):
         attributes = {name: value for name, value in given.items() if value is not None}
         return NodeMaintenanceEntry.new(node_id=_path_id(node), **attributes).create(self.maintenance_api)
 
+    def move_node_maintenance_window(
+        self,
+        node: str | _node.Node,
+        window: str | NodeMaintenanceEntry,
+        *,
+        starts_at: datetime.datetime | str | None = None,
+        until: datetime.datetime | str | None = None,
+    ) -> NodeMaintenanceEntry:
+        """Give the caller's window other times. With only ``starts_at``, it keeps its length.
+
+        :param window: The window or its uuid.
+        """
+        uuid = window if isinstance(window, str) else window.id
+        return NodeMaintenanceEntry.move(self.maintenance_api, _path_id(node), uuid, starts_at, until)
+
     def remove_node_maintenance_entry(
         self, node: str | _node.Node, entry: str | NodeMaintenanceEntry, note: str | None = None
     ) -> None:

@@ -2,9 +2,10 @@
 
 import argparse
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
+from ironicclient import exc as ironic_errors
 from osc_lib import exceptions
 
 TEXT_FILTERS = (
@@ -70,6 +71,21 @@ def select(args: argparse.Namespace, baremetal: Any) -> list[str]:
         given = "No node was found" if filters or args.nodes_from else "No node was given"
         raise exceptions.CommandError(f"{given}: name nodes, or select them with --nodes-from or a filter")
     return list(dict.fromkeys(nodes))
+
+
+def busy(nodes: Sequence[str], baremetal: Any) -> Iterator[tuple[str, str]]:
+    """Return those of the nodes on which Ironic has begun work, each with that work. Nothing if it cannot be read."""
+    fields = ["uuid", "name", "provision_state", "target_provision_state", "target_power_state"]
+    try:
+        is_one = len(nodes) == 1
+        found = [baremetal.node.get(nodes[0], fields=fields)] if is_one else baremetal.node.list(limit=0, fields=fields)
+    except ironic_errors.ClientException:
+        return
+    for node in (node for node in found if is_one or node.name in nodes or node.uuid in nodes):
+        # A node keeps its target after a failure.
+        is_moving = node.target_provision_state and not node.provision_state.endswith(("failed", "error"))
+        if work := node.provision_state if is_moving else node.target_power_state:
+            yield node.name or node.uuid, work
 
 
 def is_given(args: argparse.Namespace) -> bool:

@@ -3,11 +3,74 @@
 import datetime
 import re
 import zoneinfo
+from typing import NamedTuple
 
 UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400}
 """The seconds of each unit of a duration."""
 
 WEEKDAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
+
+
+JUST_PASSED = datetime.timedelta(hours=1)
+"""For this long after a time of day, a start without a date may still mean it."""
+
+DAY = datetime.timedelta(days=1)
+
+
+class Period(NamedTuple):
+    """The start and the end of a hold."""
+
+    start: datetime.datetime | None
+    end: datetime.datetime | None
+
+    def options(self, zone: datetime.tzinfo | None) -> str:
+        """Return options that mean these times and nothing else."""
+        given = zip(("--from", "--until"), self, strict=True)
+        return " ".join(f"{option} {iso(time.astimezone(zone))}" for option, time in given if time)
+
+    def in_local_time(self) -> str:
+        """Say what this host's clock shows at these times. Empty if there are none."""
+        given = zip(("from", "until"), self, strict=True)
+        shown = " ".join(f"{word} {time.astimezone():%a %Y-%m-%d %H:%M %Z}" for word, time in given if time)
+        return shown and f"In local time: {shown}."
+
+
+def period(start: str | None, end: str | None, now: datetime.datetime, base: datetime.datetime | None = None) -> Period:
+    """Return what ``--from`` and ``--until`` mean together. Without ``start``, ``end`` counts from ``base``.
+
+    :raises ValueError: if a text is no time, or if the zone or the week is doubtful. The message has both readings.
+    """
+
+    def parse(
+        option: str, text: str | None, since: datetime.datetime, zone: datetime.tzinfo | None
+    ) -> datetime.datetime | None:
+        try:
+            return None if text is None else moment(text, now, since, zone=zone)
+        except ValueError as why:
+            raise ValueError(f"{option}: {why}") from None
+
+    def reading(since: datetime.datetime, zone: datetime.tzinfo | None) -> Period:
+        first = parse("--from", start, since, zone)
+        return Period(first, parse("--until", end, first or base or now, zone))
+
+    found = reading(now, None)
+    zones = (_clock_time(text, now, now, None).tzinfo for text in (start, end) if text and duration(text) is None)
+    zone = next(filter(None, zones), None)
+    advice = "Nothing was changed. Give the times that you mean:"
+    if (other := reading(now, zone)) != found:
+        raise ValueError(
+            f"Only one of --from and --until has a zone. {advice}\n"
+            f"  without a zone, local time: {found.options(None)}\n  both in one zone: {other.options(zone)}"
+        )
+    if start and found.start and duration(start) is None:
+        is_next_week = found.start - now > 2 * DAY
+        earlier = reading(now - (DAY if end and is_next_week else JUST_PASSED), None)
+        if earlier.start != found.start and not (earlier.end and earlier.end <= now):
+            raise ValueError(
+                f"--from has no date, and has just passed. {advice}\n"
+                f"  at once: {earlier.options(zone)}\n  next time: {found.options(zone)}"
+            )
+    return found
 
 
 def duration(text: str) -> datetime.timedelta | None:
@@ -18,7 +81,12 @@ def duration(text: str) -> datetime.timedelta | None:
 
 
 def moment(
-    text: str, now: datetime.datetime, base: datetime.datetime | None = None, *, before: bool = False
+    text: str,
+    now: datetime.datetime,
+    base: datetime.datetime | None = None,
+    *,
+    before: bool = False,
+    zone: datetime.tzinfo | None = None,
 ) -> datetime.datetime:
     """Return the time that a text means, in UTC.
 
@@ -26,6 +94,7 @@ def moment(
         The name of a zone may follow. Without a zone, a time is local.
     :param base: The time from which a duration counts, and after which a time of day is next. The default is ``now``.
     :param before: Whether a duration counts backwards.
+    :param zone: The zone of a text that names none, instead of the local one.
     :raises ValueError: if the text does not mean exactly one time. The message says what to give instead.
     """
     base = base or now
@@ -33,7 +102,7 @@ def moment(
         length = duration(text)
         if length is not None:
             return base - length if before else base + length
-        given = _clock_time(text, now, base).replace(microsecond=0)
+        given = _clock_time(text, now, base, zone).replace(microsecond=0)
         # `fold` chooses between the offsets before and after a change of the clocks.
         first, second = (given.replace(fold=fold).astimezone(datetime.UTC) for fold in (0, 1))
     except (ValueError, OverflowError, OSError, zoneinfo.ZoneInfoNotFoundError):
@@ -49,9 +118,12 @@ def moment(
     return first
 
 
-def _clock_time(text: str, now: datetime.datetime, base: datetime.datetime) -> datetime.datetime:
+def _clock_time(
+    text: str, now: datetime.datetime, base: datetime.datetime, default: datetime.tzinfo | None
+) -> datetime.datetime:
     """Return what the clock shows at the time that a text means, with the zone if the text has one."""
-    words, zone = text.split(), None
+    words = text.split()
+    zone: datetime.tzinfo | None = None
     if len(words) > 1 and words[-1][0].isalpha():
         name = words.pop()
         zone = datetime.UTC if name.upper() in {"UTC", "Z"} else zoneinfo.ZoneInfo(name)
@@ -61,7 +133,8 @@ def _clock_time(text: str, now: datetime.datetime, base: datetime.datetime) -> d
         given = datetime.datetime.fromisoformat(rest)
         if day or (zone and given.tzinfo):
             raise ValueError(text)
-        return given.replace(tzinfo=zone or given.tzinfo)
+        return given.replace(tzinfo=zone or given.tzinfo or default)
+    zone = zone or default
     hour, _, minutes = rest.partition(":")
     time = datetime.time.fromisoformat(f"{hour:0>2}:{minutes}")
     first_day = (now if day in {"today", "tomorrow"} else base).astimezone(zone).date()
