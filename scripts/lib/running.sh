@@ -199,7 +199,7 @@ every_ignored_test_ran() {
 # may_skip REASON: whether a test may be skipped for this reason. Any other skipped test counts as failed.
 may_skip() {
   case $1 in
-    "--quick given" | "real hardware not given" | "$NO_PUBLISHED_ANSWERS" | "$NO_NTFY") return 0 ;;
+    "--quick given" | "real hardware not given" | "$NO_PUBLISHED_ANSWERS" | "$NO_NTFY" | "$NO_MYSQL") return 0 ;;
     "no right to make network namespaces or loop devices") [[ $LEVEL != ci ]] ;;
     *) return 1 ;;
   esac

@@ -25,6 +25,8 @@ NO_PUBLISHED_ANSWERS="the published BMC and MAAS answers are not in ../shared/co
 # Why the suite notify skips its case with a real ntfy server, which is allowed at every level.
 # shellcheck disable=SC2034 # used by the scripts that read this one
 NO_NTFY="ntfy needs micromamba and conda-forge"
+# Why the tests on MySQL are skipped, which is allowed at every level: Debian has no MySQL.
+NO_MYSQL="MySQL needs micromamba and conda-forge"
 
 die() { printf 'scripts/test: %s\n' "$*" >&2; exit 2; }
 say() { printf '\n== %s\n' "$*"; }
@@ -78,6 +80,14 @@ install_python() {
   fi
   "$venv/bin/pip" install --quiet --disable-pip-version-check -r "$2" -c "$3"
   printf '%s\n' "$wanted" >"$venv/wanted.txt"
+}
+
+# need_ironic_plugin: the plugin's wheel for PYTHON, in a folder of this suite, because several suites share the interpreter.
+need_ironic_plugin() {
+  export PYTHONPATH=$WORK/plugin-$SUITE
+  rm -rf "$PYTHONPATH"
+  "$PYTHON" -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation --target "$PYTHONPATH" \
+    ./clients/ironic-middleware
 }
 
 # need_package: the Debian package of the program that every suite tests, and what makes systems to install it on; sets
@@ -147,6 +157,28 @@ need_own_database() {
   at_end "tests/labs/$1.sh stop $folder"
   start_database "$1" "$folder"
   export "APELORA_TEST_${1^^}_WORK=$folder"
+}
+
+# start_mysql VERSION: a MySQL for this suite alone, which the tests then use in place of MariaDB. Fails with a skip where it
+# cannot be installed.
+start_mysql() {
+  local folder
+  export MYSQL_PREFIX=$WORK/mysql-${1%.*}
+  [[ -x $MYSQL_PREFIX/bin/mysqld ]] || is_there micromamba || { result skipped "MySQL $1" "$NO_MYSQL" && return 1; }
+  in_turn install_mysql "$1"
+  need_program openssl openssl
+  folder=$(mktemp -d /tmp/apelora-mysql.XXXXXX)
+  at_end "rm -rf $folder"
+  at_end "tests/labs/mysql.sh stop $folder"
+  tests/labs/mysql.sh start "$folder" >"$WORK/mysql-$SUITE.log" || die "MySQL $1 does not start"
+  APELORA_TEST_MARIADB_URL=$(tests/labs/mysql.sh url "$folder")
+  export APELORA_TEST_MARIADB_URL
+}
+
+install_mysql() {
+  [[ -x $MYSQL_PREFIX/bin/mysqld ]] ||
+    micromamba create --yes --quiet --prefix "$MYSQL_PREFIX" --channel conda-forge "mysql-server=$1" "mysql-client=$1" ||
+    die "MySQL $1 cannot be installed from conda-forge"
 }
 
 install_database() {

@@ -2,7 +2,7 @@
 
 IRONIC_PYTHON is the interpreter that runs Ironic, and so chooses the release. It has the packages of
 tests/labs/ironic-oldest.txt, or those of tests/labs/ironic.txt and clients/ironic-middleware. The tests themselves
-always run with the latter. APELORA_TEST_MARIADB_URL is a server for this suite.
+always run with the latter. APELORA_TEST_MARIADB_URL is a server for this suite, which may be a MySQL.
 """
 
 import base64
@@ -108,7 +108,8 @@ class Lab:
         admin = self.database.admin
         server = ["--protocol=tcp", "-h", admin.hostname, "-P", str(admin.port), "-u", admin.username]
         parts = ["--no-data", "--triggers", "--routines", "--skip-comments"]
-        command = ["mysqldump", "--no-defaults", *server, *parts, self.database.database]
+        program = f"{os.environ['MYSQL_PREFIX']}/bin/mysqldump" if "MYSQL_PREFIX" in os.environ else "mysqldump"
+        command = [program, "--no-defaults", *server, *parts, self.database.database]
         text = subprocess.run(command, check=True, capture_output=True, text=True, timeout=60).stdout
         return re.sub(r" AUTO_INCREMENT=\d+", "", text).splitlines()
 

@@ -8,6 +8,7 @@
 # IRONIC_PYTHON is the interpreter that has the packages of ironic.txt or ironic-oldest.txt (default: python3).
 # IRONIC_DATABASE is an empty database for the first start: mysql+pymysql://USER:PASSWORD@HOST:PORT/NAME or sqlite:///PATH.
 # IRONIC_MEASURED=1 at the first start configures it for a benchmark: no authentication, and no polling of power states.
+# IRONIC_KEYSTONE at the first start is the address of a keystone.sh, whose users then count instead of those below.
 # The users are `admin` and `robot`, both with the password `secret`. DIR/ironic.conf may be changed between two starts. DIR
 # keeps the port, which is a free one that was taken at the first start.
 set -euo pipefail
@@ -32,6 +33,7 @@ write_configuration() {
   local auth=http_basic intervals='power_failure_recovery_interval = 2'
   # Polling 1,000 nodes would take a core from the requests for several seconds of every minute.
   [[ -z ${IRONIC_MEASURED:-} ]] || auth=noauth intervals='sync_power_state_interval = 0'
+  [[ -z ${IRONIC_KEYSTONE:-} ]] || auth=keystone
   mkdir -p "$dir"/{state,lock,http,tftp}
   for user in admin robot; do
     echo "$user:\$2b\$05\$s2cUKv74ee1mKpoU3kRiqOKUQScwfzR13pSOplP0F3119A0G..Pbq"
@@ -83,6 +85,17 @@ tftp_root = $dir/tftp
 tftp_master_path = $dir/tftp/master
 instance_master_path = $dir/tftp/instances
 images_path = $dir/tftp/images
+CONF
+  [[ -z ${IRONIC_KEYSTONE:-} ]] || cat >>"$dir/ironic.conf" <<CONF
+[keystone_authtoken]
+auth_type = password
+auth_url = $IRONIC_KEYSTONE
+www_authenticate_uri = $IRONIC_KEYSTONE
+username = ironic
+password = ironic-pw
+project_name = service
+user_domain_id = default
+project_domain_id = default
 CONF
 }
 
