@@ -2,28 +2,25 @@
 #
 #   buildah build --format docker --tag apelora .      or: docker build --file Containerfile --tag apelora .
 #
-# The health check needs the format `docker`. With `--build-arg PROGRAM=given`, nothing is compiled, and the program is
-# the file `apelora` in the build's folder.
+# The health check needs the format `docker`.
 ARG BASE=debian:13-slim
-ARG PROGRAM=compiled
 
-FROM $BASE AS compiled
-RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates gcc libc6-dev rustup
+FROM $BASE AS build
+# A finished `apelora` in the build's folder, to be used instead of compiling one.
+ARG PROGRAM=
 WORKDIR /source
 COPY . .
 # rustup installs the compiler that rust-toolchain.toml names.
-RUN cargo build --locked --package apelora --no-default-features --profile dist \
-    && strip -o /apelora target/dist/apelora && rm -r target
-
-FROM scratch AS given
-COPY apelora /apelora
-
-FROM $PROGRAM AS program
+RUN if [ -n "$PROGRAM" ]; then cp "$PROGRAM" /apelora; else \
+        apt-get update && apt-get install --yes --no-install-recommends ca-certificates gcc libc6-dev rustup \
+        && cargo build --locked --package apelora --no-default-features --profile dist \
+        && strip -o /apelora target/dist/apelora && rm -r target; \
+    fi
 
 FROM $BASE
 RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates curl && rm -r /var/lib/apt/lists/* \
     && useradd --uid 6386 --user-group --no-create-home --shell /usr/sbin/nologin apelora
-COPY --from=program /apelora /usr/bin/apelora
+COPY --from=build /apelora /usr/bin/apelora
 COPY packaging/container/ /usr/libexec/apelora/
 # A number, so that Kubernetes can tell that it is not root.
 USER 6386:6386

@@ -237,7 +237,7 @@ def deletion(door: Door) -> None:
 
 def no_permission(door: Door) -> None:
     """Ironic refuses each change in service, Apelora refuses it under a hold, and `maintenance set` permits it."""
-    node, other = door.node("allocated", resource_class=door.name), door.node("spare")
+    node, other = door.node("allocated", storage_interface="noop"), door.node("spare")
     uuid, spare = door.show(node)["uuid"], door.show(other)["uuid"]
     mac = f"52:54:00:00:{len(door.name):02}"
     port = door.anna.must(201, "POST", "/v1/ports", {"node_uuid": uuid, "address": f"{mac}:01"}).json["uuid"]
@@ -253,7 +253,7 @@ def no_permission(door: Door) -> None:
         ("PATCH", f"/v1/ports/{port}", replace("address", f"{mac}:02"), 200),
         ("PATCH", f"/v1/ports/{port}", replace("pxe_enabled", False), 200),
         ("PATCH", f"/v1/portgroups/{group}", replace("node_uuid", uuid), 200),
-        ("PATCH", node, replace("storage_interface", "noop"), 200),
+        ("PATCH", node, replace("storage_interface", "fake"), 200),
         ("DELETE", f"/v1/allocations/{allocation}", None, 204),
         ("DELETE", f"{node}/allocation", None, None),
         ("PATCH", node, [{"op": "remove", "path": "/instance_uuid"}], None),

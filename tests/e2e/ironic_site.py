@@ -143,8 +143,8 @@ def nothing_is_red():
 def rack_window():
     says(holds(ANNA, "add --type scheduled_window --ref CHG-12 --from 3d --until 4h", *RACK), "3 planned", "power_lock")
     told("3 windows planned", ANNA)
-    says(holds(BEN, "move --ref CHG-12 --from 4d", code=1), "Only its author")
-    says(holds(ANNA, "move --ref CHG-12 --from 10d"), "3 moved")
+    says(holds(BEN, "move --ref CHG-12 --from", "in 4d", code=1), "Only its author")
+    says(holds(ANNA, "move --ref CHG-12 --from", "in 10d"), "3 moved")
     equal([is_held(node) for node in RACK], [False] * 3)
     holds(ANNA, "move --ref CHG-12 --from now --until 40s")
     eventually(lambda: is_held(RACK[0]), 60, "the window to start")

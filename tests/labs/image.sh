@@ -19,5 +19,5 @@ cp -a "$("$root/tests/labs/debian.sh" 13)/." "$(buildah mount "$base")"
 buildah commit --quiet --rm "$base" base >/dev/null
 strip -o "$dir/context/apelora" "$2"
 cp -r "$root/packaging/container" "$dir/context/packaging"
-buildah build --format docker --pull-never --build-arg BASE=base --build-arg PROGRAM=given --tag apelora \
+buildah build --format docker --pull-never --build-arg BASE=base --build-arg PROGRAM=apelora --tag apelora \
   --file "$root/Containerfile" "$dir/context" >"$dir/build.log" 2>&1 || { tail -n 20 "$dir/build.log" >&2; exit 1; }

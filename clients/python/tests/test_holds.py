@@ -229,6 +229,8 @@ def test_a_window_is_moved_by_its_author(anna: Operator, ben: Operator) -> None:
         "moved",
         "unchanged",
     ]
-    assert [(row["From"], row["Until"]) for row in anna("list", "--planned")] == [
-        ("2090-01-14T21:00:00+00:00", f"2090-01-15T0{hour}:00:00+00:00") for hour in (3, 1)
-    ]
+    assert {row["Node"]: (row["From"], row["Until"]) for row in anna("list", "--planned")} == {
+        node: ("2090-01-14T21:00:00+00:00", f"2090-01-15T0{hour}:00:00+00:00") for node, hour in (("n1", 3), ("n2", 1))
+    }
+    for start in ("2020-01-14T21:00Z", "1d", "20:00 UTC"):
+        assert anna.change("move", "n1", "n2", "--from", start, code=1) == ["refused", "refused"]

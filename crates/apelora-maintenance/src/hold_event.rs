@@ -19,7 +19,16 @@ pub struct HoldEvent {
     pub node: String,
     /// The entry's type.
     pub entry_type: String,
-    /// The name of the user who made the change.
+    /// The entry's id.
+    #[serde(default)]
+    pub uuid: String,
+    /// The entry's reference. `None` for a legal hold.
+    #[serde(default)]
+    pub reference: Option<String>,
+    /// Whether a window has started or ended by itself.
+    #[serde(default)]
+    pub is_automatic: bool,
+    /// The name of the user who made the change, or who planned it.
     pub user: String,
     /// The beginning of the hold's reason. `None` for a legal hold, because anybody may read a message.
     pub reason: Option<String>,
@@ -104,14 +113,15 @@ impl AuditEvent {
         let text = |value: &Value| value.as_str().map(|text| text.chars().take(TEXT_MAX_CHARS).collect());
         let public_text = |value: &Value| text(value).filter(|_| entry["type"] != LEGAL_HOLD);
         let author = text(&entry["asserted_by_name"]).or_else(|| text(&entry["asserted_by"]));
+        let is_automatic = self.actor.user == CONDUCTOR;
         HoldEvent {
             change,
             node: self.node_name.clone().unwrap_or_else(|| self.node_uuid.clone()),
             entry_type: text(&entry["type"]).unwrap_or_default(),
-            // Apelora starts and ends a window for its author.
-            user: author
-                .filter(|_| self.actor.user == CONDUCTOR)
-                .unwrap_or_else(|| self.actor.label().to_owned()),
+            uuid: text(&entry["uuid"]).unwrap_or_default(),
+            reference: public_text(&entry["reference"]),
+            is_automatic,
+            user: author.filter(|_| is_automatic).unwrap_or_else(|| self.actor.label().to_owned()),
             reason: public_text(&entry["reason"]),
             note: public_text(&self.evidence["note"]),
             times: window_times(entry).filter(|_| change != HoldChange::Entry { released: true }),

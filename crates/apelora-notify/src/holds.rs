@@ -2,7 +2,7 @@
 //!
 //! Overdue work is a finding of the verdict.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use apelora_maintenance::{HoldChange, HoldEvent, WindowChange};
@@ -46,7 +46,15 @@ impl HoldMemory {
             return None;
         }
         (self.announced_at, self.streak) = (now, if continues { self.streak + 1 } else { 0 });
-        Some(describe_events(&events.iter().map(|(_, event)| event).collect::<Vec<_>>()))
+        // Of several moves of a window, only the last is still true.
+        let mut moved = BTreeSet::new();
+        let is_current = |event: &&HoldEvent| {
+            event.change != HoldChange::Window { window: WindowChange::Moved }
+                || moved.insert(event.uuid.clone())
+        };
+        let mut current: Vec<_> = events.iter().rev().map(|(_, event)| event).filter(is_current).collect();
+        current.reverse();
+        Some(describe_events(&current))
     }
 }
 
@@ -54,18 +62,23 @@ fn describe_events(events: &[&HoldEvent]) -> Content {
     // One line for each change that differs in more than the node.
     let mut groups: Vec<(HoldEvent, Vec<&str>)> = Vec::new();
     for event in events {
-        let change = HoldEvent { node: String::new(), ..(*event).clone() };
+        let change = HoldEvent { node: String::new(), uuid: String::new(), ..(*event).clone() };
         match groups.iter_mut().find(|(known, _)| *known == change) {
             Some((_, nodes)) => nodes.push(&event.node),
             None => groups.push((change, vec![&event.node])),
         }
     }
     let line = |(event, nodes): &(HoldEvent, Vec<&str>)| {
-        let HoldEvent { change, entry_type, user, reason, note, times, .. } = event;
-        let (_, _, lead) = words(*change);
+        let HoldEvent { change, entry_type, user, reason, note, times, reference, .. } = event;
+        let lead = match change {
+            HoldChange::Entry { released: false } if event.is_automatic => "Started, as planned by",
+            HoldChange::Entry { released: true } if event.is_automatic => "Ended, as planned by",
+            _ => words(*change).2,
+        };
+        let reference = reference.as_ref().map(|reference| format!(" {reference}")).unwrap_or_default();
         let times = times.as_ref().map(|times| format!(", {times}")).unwrap_or_default();
         let (reason, note) = (quoted("Reason", reason.as_deref()), quoted("Note", note.as_deref()));
-        format!("{lead} {user}: {entry_type} on {}{times}.{reason}{note}", list(nodes))
+        format!("{lead} {user}: {entry_type}{reference} on {}{times}.{reason}{note}", list(nodes))
     };
     Content::new(Topic::HoldsChanged, &title(events), limited(groups.iter().map(line).collect()))
 }

@@ -9,7 +9,7 @@ use apelora_api::{Finding, Level, OpenEnum, ServerStatus, Status};
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::status::Health;
 use apelora_maintenance::json::{format_iso, parse_iso};
-use apelora_maintenance::{Entry, HoldChange, HoldEvent, Scope};
+use apelora_maintenance::{Entry, HoldChange, HoldEvent, Scope, WindowChange};
 
 use crate::Topic::{
     AllClear, HealthChanged, HoldsChanged, RecoveryFinished, RecoveryMissed, Reminder, TargetAdded,
@@ -185,6 +185,9 @@ impl Rig {
             reason: Some(reason.to_owned()),
             note: None,
             times: None,
+            uuid: node.to_owned(),
+            reference: None,
+            is_automatic: false,
         };
         self.events.push((Duration::from_secs(self.now), event));
     }
@@ -690,4 +693,23 @@ fn the_end_of_a_piece_of_work_is_announced_once_and_again_after_a_move() {
         rig.sent[2..].iter().map(|(.., content)| &content.title).collect::<Vec<_>>(),
         [titles[1], titles[0]]
     );
+}
+
+#[test]
+fn a_message_has_a_windows_last_move_and_blames_nobody_for_its_end() {
+    let mut rig = Rig::new();
+    let moved = HoldChange::Window { window: WindowChange::Moved };
+    for (change, times) in
+        [(moved, Some("first")), (moved, Some("last")), (HoldChange::Entry { released: true }, None)]
+    {
+        rig.hold("n1", false, "r");
+        let (_, event) = rig.events.last_mut().unwrap();
+        (event.change, event.is_automatic, event.times) = (change, change != moved, times.map(str::to_owned));
+        (event.entry_type, event.reference, event.reason) =
+            ("window".to_owned(), Some("CHG-1".to_owned()), None);
+    }
+    rig.play(&protected(), 10);
+    let lines =
+        ["Moved by alice: window CHG-1 on n1, last.", "Ended, as planned by alice: window CHG-1 on n1."];
+    assert_eq!(rig.contents("all")[0].lines, lines);
 }

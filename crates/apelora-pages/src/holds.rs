@@ -65,7 +65,7 @@ pub fn holds(viewer: &Viewer, page: &HoldsPage<'_>) -> String {
     };
     let content = html! {
         (headline(listed, filter).render(None))
-        (verdict::problems(&Vec::from_iter(&viewer.findings_on_holds), None))
+        (verdict::problems(&Vec::from_iter(viewer.findings_on_holds.iter().flatten()), None))
         (filter.form(viewer, &listed.maintenance))
         (tabs(page))
         @if releasable > 0 {

@@ -73,7 +73,8 @@ pub struct Viewer {
     /// The verdict for the title of the browser's tab. `None` if the user may not see it.
     pub verdict: Option<String>,
     /// The findings of a site without a cluster, which the Holds page shows in place of the Servers page.
-    pub findings_on_holds: Vec<Finding>,
+    /// `None` if there is a cluster.
+    pub findings_on_holds: Option<Vec<Finding>>,
 }
 
 impl Viewer {
@@ -87,7 +88,7 @@ impl Viewer {
             notice: None,
             form: Form::default(),
             verdict: None,
-            findings_on_holds: Vec::new(),
+            findings_on_holds: None,
         }
     }
 
@@ -98,7 +99,7 @@ impl Viewer {
     pub fn with_verdict(mut self, status: Option<&Status>) -> Self {
         if let Some(status) = status.filter(|status| !status.has_cluster()) {
             self.sections.retain(|section| !matches!(section, Section::Servers | Section::Instances));
-            return Self { findings_on_holds: status.findings.clone(), ..self };
+            return Self { findings_on_holds: Some(status.findings.clone()), ..self };
         }
         let verdict = status.map_or("The state of the servers is not known.", |status| &status.headline);
         Self { verdict: Some(verdict.to_owned()), ..self }

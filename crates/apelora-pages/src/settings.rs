@@ -13,6 +13,11 @@ use crate::text::{count, prose, sentence, server_url};
 
 /// Renders the Settings page.
 pub fn settings(viewer: &Viewer, settings: &Settings) -> String {
+    if viewer.findings_on_holds.is_some() {
+        let headline = Headline::new(Tone::Fine, "This site keeps holds, and has no cluster.");
+        let content = html! { (headline.render(None)) (table("server", "This server", &settings.server)) };
+        return viewer.page(Some(Section::Settings), "Settings", &content);
+    }
     let content = html! {
         (headline(settings).render(None))
         section #map.card {

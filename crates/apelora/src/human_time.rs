@@ -11,7 +11,8 @@ pub(crate) use self::period::Period;
 mod period;
 
 const FORMS: &str = "give a time such as 22:00, \"Sat 22:00\", \"tomorrow 06:00\" or \"2026-11-30 16:00\", a duration such as \
-                     2h, or ISO 8601 such as 2026-11-30T16:00:00Z";
+                     2h, or ISO 8601 such as 2026-11-30T16:00:00Z. A zone is UTC or a name such as Asia/Kolkata, not an \
+                     abbreviation";
 const UNITS: [(&[&str], i64); 5] = [
     (&["s", "sec", "secs", "second", "seconds"], 1),
     (&["m", "min", "mins", "minute", "minutes"], 60),
@@ -105,7 +106,7 @@ impl TimeContext {
         };
         let Some(time) = time.map_or(Some(Time::midnight()), parse_time_of_day) else { return Ok(None) };
         let zone = named.or_else(|| self.local.clone()).ok_or(
-            "this host's time zone is unknown; set TZ, or add a zone, as in \"22:00 UTC\" or \"22:00 Europe/Berlin\"",
+            "this host's time zone is unknown; set TZ to a zone that exists, or add a zone, as in \"22:00 UTC\" or \"22:00 Europe/Berlin\"",
         )?;
         let date = wall_clock(self.now, &zone).zip(wall_clock(base, &zone));
         match date.and_then(|(now, base)| find_date(direction, day, time, now.date(), base)) {

@@ -423,14 +423,21 @@ class MoveMaintenance(ChangeMaintenance):
             case []:
                 return Outcome(REFUSED, details="no such window")
             case [window]:
-                period = _period(args, args.now, max(times.read(window.starts_at) or args.now, args.now))
+                start = max(times.read(window.starts_at) or args.now, args.now)
+                if (
+                    doubt := window.is_planned
+                    and args.starts_at
+                    and times.doubt_about_start(args.starts_at, args.now, start)
+                ):
+                    return Outcome(REFUSED, [window.id], doubt)
+                period = _period(args, args.now, start)
                 if args.dry_run:
                     return outcome.predicted_move(window, period, args.now)
                 moved = NodeMaintenanceEntry.move(api, quoted(node), window.id, *period)
                 self.last = times.Period(times.read(moved.starts_at), times.read(moved.until))
                 return outcome.moved(window, moved.extra)
             case several:
-                details = f"several windows; choose one with --window or --ref: {outcome.describe(several)}"
+                details = f"several windows; choose one with --window: {outcome.describe(several)}"
                 return Outcome(REFUSED, [window.id for window in several], details)
 
     def notes(self, nodes: Sequence[str], args: argparse.Namespace) -> Iterable[str]:

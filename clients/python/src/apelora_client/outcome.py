@@ -106,6 +106,9 @@ def predicted_move(window: NodeMaintenanceEntry, period: times.Period, now: date
     start, end = times.read(window.starts_at), times.read(window.until)
     if not window.is_planned and period.start not in {None, start} and (not period.end or (period.start or now) > now):
         return Outcome(REFUSED, [window.id], "The window has started: leave --from out, or remove it first")
+    typed_end = period.end or (period.start + (end - start) if period.start and start and end else end)
+    if typed_end and typed_end <= now:
+        return Outcome(REFUSED, [window.id], "These times are over: check the date")
     new_start = max(period.start, now) if period.start and window.is_planned else start
     until = period.end or (new_start + (end - start) if new_start and start and end else end)
     return moved(window, {"from": times.iso(new_start), "until": times.iso(until)})

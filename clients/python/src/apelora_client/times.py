@@ -73,6 +73,17 @@ def period(start: str | None, end: str | None, now: datetime.datetime, base: dat
     return found
 
 
+def doubt_about_start(text: str, now: datetime.datetime, old: datetime.datetime) -> str | None:
+    """Return both readings of a new start that could also count from a window's ``old`` one."""
+    if duration(text) is None and not re.match(r"[0-9]{1,2}:", text):
+        return None
+    first, second = moment(text, now), moment(text, now, old if duration(text) else old - DAY / 2)
+    if first == second or second <= now:
+        return None
+    options = [Period(time, None).options(None) for time in (first, second)]
+    return f"--from has no day. Give {options[0]} (from now), or {options[1]} (from the old start)"
+
+
 def duration(text: str) -> datetime.timedelta | None:
     """Return a duration such as ``2h`` or ``1h30m``, or ``None`` if the text is none."""
     if not re.fullmatch(r"([0-9]+[smhdw])+", text):

@@ -65,6 +65,9 @@ impl Draft<'_> {
         {
             return Err(FieldProblem::WindowHasStarted(uuid).into());
         }
+        // A mistyped year must not start the window at once.
+        let typed_end = new.until.or_else(|| new.from?.checked_add(length?));
+        check_period(&NewEntry { until: typed_end, ..new.clone() }, self.stamp.at)?;
         let start = new.from.filter(|_| is_planned).map(|from| from.max(self.stamp.at));
         let until = new.until.or_else(|| start?.checked_add(length?));
         let new = NewEntry { until, ..new.clone() };

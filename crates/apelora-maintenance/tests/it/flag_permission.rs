@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use crate::support::{Node, add, operator, set};
 
-fn replace(path: &str, value: Value) -> Vec<Value> {
-    vec![json!({"op": "replace", "path": path, "value": value})]
+fn replace(path: &str, value: impl Into<Value>) -> Vec<Value> {
+    vec![json!({"op": "replace", "path": path, "value": value.into()})]
 }
 
 fn node(state: &str, target: Option<&str>) -> Value {

@@ -173,7 +173,10 @@ fn a_legal_holds_reason_and_note_are_in_no_event_for_a_message() {
     let released = node.change(&release, &operator()).unwrap();
     for plan in [placed, released] {
         let [event] = &plan.hold_events()[..] else { panic!("{plan:?}") };
-        assert_eq!((event.entry_type.as_str(), &event.reason, &event.note), ("legal_hold", &None, &None));
+        assert_eq!(
+            (event.entry_type.as_str(), &event.reason, &event.note, &event.reference),
+            ("legal_hold", &None, &None, &None)
+        );
         assert!(plan.audit()[0].evidence.to_string().contains("secret"));
     }
 }

@@ -242,6 +242,15 @@ fn a_move_is_refused_for_another_person_a_started_window_and_an_overlap() {
     let colleague = authority(Some(Scope::System), "op-2", "");
     let mut refusal = |from, until, actor| node.change(&moved(&node, from, until), &actor).unwrap_err();
     assert_eq!(refusal(Some(5), None, colleague), Denial::WindowOfAnother(uuid));
+    let is_over = |denial: Denial| {
+        denial.to_string()
+            == Denial::from(FieldProblem::WindowIsOver {
+                until: hour(-22),
+                now: hour(0) + Duration::seconds(4),
+            })
+            .to_string()
+    };
+    assert!(is_over(refusal(Some(-24), None, operator())));
     assert!(matches!(refusal(Some(9), None, operator()), Denial::Duplicate { .. }));
     advance(&mut node, hour(1));
     let start = |from, until| Operation::Add(NewEntry { moves: Some(uuid), ..request(from, until) });

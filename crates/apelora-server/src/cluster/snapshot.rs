@@ -348,7 +348,7 @@ impl ClusterSnapshot {
             return if has_leader {
                 format!("A worker has taken the lead (epoch {epoch}) and has not reported yet.")
             } else {
-                "No worker has ever led: nothing is watched. Start `apelora worker`.".to_owned()
+                "No worker has ever led: nothing is watched. Holds need none; a cluster needs `apelora worker`.".to_owned()
             };
         };
         let Some(report) = &self.report else {

@@ -58,7 +58,7 @@ impl ServerUrl {
                 Some((name, _)) if is_known(engine, name) => known.push(parameter.to_owned()),
                 Some((name, value)) if tls.take(engine, name, value) => {}
                 Some(("unix_socket", path)) if engine == Engine::MariaDb => {
-                    known.push(format!("socket={path}"))
+                    known.push(format!("socket={path}"));
                 }
                 _ if parameter.contains('@') => return Err(UNENCODED),
                 Some((name, _)) if OTHER_PROGRAMS_PARAMETERS.contains(&name) => {}

@@ -69,7 +69,7 @@ impl<'a> TlsParameters<'a> {
             (_, "sslcert" | "ssl-cert") => self.certificate = given,
             (_, "sslkey" | "ssl-key") => self.key = given,
             (Engine::MariaDb, "ssl_ca") => {
-                (self.authority, self.has_python_authority) = (given, given.is_some())
+                (self.authority, self.has_python_authority) = (given, given.is_some());
             }
             // The driver cannot read a folder. The system's authorities count instead.
             (Engine::MariaDb, "ssl_capath") => self.has_python_authority |= given.is_some(),

@@ -1,6 +1,6 @@
 //! `apelora node maintenance`: the command `set`, and what the other commands share.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use apelora_client::api::{EntryFilter, MaintenanceEntry, Member, NodeEntry};
 use apelora_client::{Client, ClientError, Node};
@@ -15,6 +15,11 @@ use crate::command_error::CommandError;
 use crate::config::EnvVars;
 use crate::output::{Format, print_message};
 use crate::printable::printable;
+
+/// How similar a reference must be to the typed one to be suggested, from 0 to 1.
+const TYPO_SIMILARITY: f64 = 0.6;
+/// Maximum number of suggested references.
+const SUGGESTIONS_MAX: usize = 5;
 
 pub(super) fn run(command: MaintenanceCommand, environment: EnvVars) -> Result<(), CommandError> {
     match command {
@@ -62,6 +67,23 @@ pub(super) async fn of_all_nodes(
         rows.extend(client.entries_of_all_nodes(&EntryFilter { planned, ..filter.clone() }).await?);
     }
     Ok(rows)
+}
+
+/// Returns a sentence, with a full stop before it, that names the references that look like `reference`, if any.
+pub(super) fn similar_references(client: &Client, reference: &str) -> Result<String, CommandError> {
+    let all = api_client::block_on(of_all_nodes(client, &EntryFilter::default()))?;
+    let is_similar = |other: &&str| {
+        strsim::normalized_damerau_levenshtein(&other.to_lowercase(), &reference.to_lowercase())
+            > TYPO_SIMILARITY
+    };
+    let similar: BTreeSet<_> =
+        all.iter().filter_map(|row| row.entry.reference()).filter(is_similar).collect();
+    let similar: Vec<_> = similar.into_iter().take(SUGGESTIONS_MAX).collect();
+    Ok(if similar.is_empty() {
+        String::new()
+    } else {
+        format!(". Similar references: {}", similar.join(", "))
+    })
 }
 
 /// Turns the failure of a read that only improves a command's output into `None`.

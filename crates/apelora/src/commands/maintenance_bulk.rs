@@ -65,6 +65,9 @@ pub(super) struct NodeResult {
     pub(super) details: String,
     /// Whether `result` only says what would happen.
     pub(super) dry_run: bool,
+    /// A window after its move.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) window: Option<MaintenanceEntry>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) released_entries: Option<Vec<MaintenanceEntry>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -81,6 +84,7 @@ impl NodeResult {
             entries: Vec::new(),
             details: details.into(),
             dry_run: false,
+            window: None,
             released_entries: None,
             still_held_by: None,
             still_planned: None,

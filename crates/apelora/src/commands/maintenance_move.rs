@@ -9,7 +9,7 @@ use apelora_maintenance::entry_types::SCHEDULED_WINDOW;
 use apelora_maintenance::json::{format_iso, parse_iso};
 use uuid::Uuid;
 
-use super::maintenance::{entries_and_windows, of_all_nodes};
+use super::maintenance::{entries_and_windows, of_all_nodes, similar_references};
 use super::maintenance_bulk::{self, NodeOutcome, NodeResult};
 use super::maintenance_preview::Preview;
 use super::{api_client, entry_text};
@@ -66,10 +66,15 @@ impl Move {
         let mut rows = api_client::block_on(of_all_nodes(client, &filter))?;
         rows.retain(|row| self.includes(&row.entry));
         if rows.is_empty() {
-            return Err(CommandError::Failed(
-                "nothing was moved: there is no such window. `apelora node maintenance list --planned` lists them"
-                    .to_owned(),
-            ));
+            let hint = self
+                .reference
+                .as_deref()
+                .map(|reference| similar_references(client, reference))
+                .transpose()?;
+            return Err(CommandError::escaped(format_args!(
+                "nothing was moved: there is no such window. `apelora node maintenance list --planned` lists them{}",
+                hint.unwrap_or_default()
+            )));
         }
         Ok(rows.into_iter().map(|row| row.node.name.unwrap_or(row.node.uuid)).collect())
     }
@@ -99,7 +104,7 @@ impl Move {
             true => NodeResult::new(node, NodeOutcome::Unchanged, new),
             false => NodeResult::new(node, NodeOutcome::Moved, format!("{new}; was {old}")),
         };
-        Ok(NodeResult { entries: vec![moved.uuid], ..result })
+        Ok(NodeResult { entries: vec![moved.uuid.clone()], window: Some(moved), ..result })
     }
 
     /// Returns the one window that the options mean. The caller's own come before those of others.
@@ -108,19 +113,25 @@ impl Move {
             entries.iter().filter(|entry| self.includes(entry)).partition(|entry| entry.own != Some(false));
         match if own.is_empty() { others.as_slice() } else { own.as_slice() } {
             [] => Err("no such window".to_owned()),
+            [window] if window.own == Some(false) => {
+                Err(format!("Only its author can move the window of {}", entry_text::describe(window)))
+            }
             [window] => Ok(window),
             several => {
                 let line = |window: &&MaintenanceEntry| {
                     format!("{} by {}", window.uuid, entry_text::describe(window))
                 };
                 let windows: Vec<_> = several.iter().map(line).collect();
-                Err(format!("several windows; choose one with --window or --ref: {}", windows.join(", ")))
+                Err(format!("several windows; choose one with --window: {}", windows.join(", ")))
             }
         }
     }
 
     fn request(&self, window: &MaintenanceEntry) -> Result<NewMaintenanceEntry, String> {
         let start = window.from().and_then(parse_iso).unwrap_or(self.context.now).max(self.context.now);
+        if let Some(from) = self.from.as_deref().filter(|_| window.is_planned()) {
+            self.context.check_new_start(from, start)?;
+        }
         let Period { from, until } =
             self.context.period(self.from.as_deref(), self.until.as_deref(), start)?;
         Ok(NewMaintenanceEntry {

@@ -1,6 +1,6 @@
 //! `apelora node maintenance remove|unset`: releases entries, cancels planned windows, and says what remains.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
 
 use apelora_client::api::{EntryFilter, MaintenanceEntry, NodeEntry};
@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::api_client;
 use super::entry_text::{describe, describe_all};
-use super::maintenance::{entries_and_windows, if_readable, of_all_nodes};
+use super::maintenance::{entries_and_windows, if_readable, of_all_nodes, similar_references};
 use super::maintenance_bulk::{self, NodeOutcome, NodeResult};
 use super::maintenance_preview::Preview;
 use crate::cli::{MaintenanceRemoveArgs, NodeArgs, NodeSelectionArgs};
@@ -21,10 +21,6 @@ use crate::printable::printable;
 use crate::prompt;
 
 const WHAT_TO_GIVE: &str = "give a node and the uuid of its entry, or nodes with --all or --reason, or --ref";
-/// How similar a reference must be to the typed one to be suggested, from 0 to 1.
-const TYPO_SIMILARITY: f64 = 0.6;
-/// Maximum number of suggested references.
-const SUGGESTIONS_MAX: usize = 5;
 
 /// Which entries of a node a command releases.
 enum Wanted {
@@ -157,39 +153,27 @@ fn require_nodes(client: &Client, arguments: &[String]) -> Result<(), CommandErr
 
 /// Finds the nodes that have an entry or a planned window with `reference`.
 fn nodes_with_reference(client: &Client, reference: &str) -> Result<Vec<String>, CommandError> {
-    let rows = api_client::block_on(fleet_entries(client, Some(reference)))?;
+    let rows = api_client::block_on(fleet_entries(client, reference))?;
     if !rows.is_empty() {
         return Ok(rows.into_iter().map(|row| row.node.name.unwrap_or(row.node.uuid)).collect());
     }
-    let all = api_client::block_on(fleet_entries(client, None))?;
-    let is_similar = |other: &&str| {
-        strsim::normalized_damerau_levenshtein(&other.to_lowercase(), &reference.to_lowercase())
-            > TYPO_SIMILARITY
-    };
-    let similar: BTreeSet<_> =
-        all.iter().filter_map(|row| row.entry.reference()).filter(is_similar).collect();
-    let similar: Vec<_> = similar.into_iter().take(SUGGESTIONS_MAX).collect();
-    let hint = if similar.is_empty() {
-        String::new()
-    } else {
-        format!(". Similar references: {}", similar.join(", "))
-    };
+    let hint = similar_references(client, reference)?;
     Err(CommandError::escaped(format_args!(
         "nothing was released: no hold and no planned window has the reference {reference}. It is mistyped, or was \
          released before{hint}"
     )))
 }
 
-/// Reads the planned windows and active entries that have `reference`, or all.
-async fn fleet_entries(client: &Client, reference: Option<&str>) -> Result<Vec<NodeEntry>, ClientError> {
-    of_all_nodes(client, &EntryFilter { reference: reference.map(str::to_owned), ..EntryFilter::default() })
+/// Reads the planned windows and active entries that have `reference`.
+async fn fleet_entries(client: &Client, reference: &str) -> Result<Vec<NodeEntry>, ClientError> {
+    of_all_nodes(client, &EntryFilter { reference: Some(reference.to_owned()), ..EntryFilter::default() })
         .await
 }
 
 /// Asks before a reference ends the holds of several people. One of them may have used it for other work.
 fn confirm_if_shared(client: &Client, wanted: &Wanted, nodes: &[String]) -> Result<(), CommandError> {
     let Wanted::Matching { reference: Some(reference), .. } = wanted else { return Ok(()) };
-    let read = async { if_readable(fleet_entries(client, Some(reference)).await) };
+    let read = async { if_readable(fleet_entries(client, reference).await) };
     let mut rows = api_client::block_on(read)?.unwrap_or_default();
     let is_selected = |row: &NodeEntry| {
         nodes.iter().any(|node| *node == row.node.uuid || Some(node) == row.node.name.as_ref())

@@ -189,13 +189,16 @@ fn list_instances(common: ClientArgs, environment: EnvVars) -> Result<(), Comman
 }
 
 fn instance_table(list: &Instances, max_width: Option<usize>) -> String {
+    if list.instances.is_empty() && !list.current {
+        return "No instance is known, because no worker has reported any.".to_owned();
+    }
     let warning = if list.current {
         ""
     } else {
         "This is the last known state, and may be old: `apelora status` says why.\n"
     };
     if list.instances.is_empty() {
-        return format!("{warning}No instance is known.");
+        return "No instance is known.".to_owned();
     }
     let table = Table::new(&list.instances)
         .column("Project", Fit::Truncate, |instance| &instance.project)

@@ -6,7 +6,7 @@ use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
 use time::{Duration, PrimitiveDateTime};
 
-use super::{Direction, TimeContext, as_iso, named_zone};
+use super::{Direction, TimeContext, as_iso, named_zone, parse_duration, parse_time_of_day};
 
 /// For this long after a time of day, a start without a date may still mean it.
 const JUST_PASSED: Duration = Duration::HOUR;
@@ -50,6 +50,26 @@ impl TimeContext {
             }
         }
         Ok(period)
+    }
+
+    /// Refuses a new start that could also be meant relative to the window's `old` one: a duration, or a time of day.
+    pub(crate) fn check_new_start(&self, from: &str, old: PrimitiveDateTime) -> Result<(), String> {
+        let second = match (parse_duration(from.trim_start_matches('+')), from.split_whitespace().next()) {
+            (Ok(duration), _) => old.checked_add(duration),
+            (_, Some(word)) if parse_time_of_day(word).is_some() => {
+                self.parse(from, old - Duration::hours(12)).ok()
+            }
+            _ => None,
+        };
+        let first = self.parse(from, self.now).ok();
+        if second.is_none_or(|second| second <= self.now) || first == second {
+            return Ok(());
+        }
+        let options = |from| self.options(Period { from, until: None });
+        Err(two_readings(
+            "--from has no day",
+            [("from now", options(first)), ("from the old start", options(second))],
+        ))
     }
 
     /// Says what the clocks of this host show at the times of `period`. `None` if there is nothing to say.
@@ -186,6 +206,27 @@ mod tests {
             ("17:05", "4h", NOW),
         ] {
             assert_eq!(period(from, until).map(|period| period.from), Ok(Some(start)), "{from} {until}");
+        }
+    }
+
+    #[test]
+    fn a_new_start_needs_a_day_unless_it_has_one_reading() {
+        let check = |from, old| context().check_new_start(from, old);
+        let sunday = datetime!(2027-01-03 21:00);
+        for (from, readings) in [
+            ("21:00", ["2026-12-26 21:00", "2027-01-03 21:00"]),
+            ("1d", ["2026-12-27 17:05", "2027-01-04 22:00"]),
+        ] {
+            let refusal = check(from, sunday).unwrap_err();
+            assert!(readings.iter().all(|reading| refusal.contains(reading)), "{refusal}");
+        }
+        for (from, old) in [
+            ("now", sunday),
+            ("in 1d", sunday),
+            ("Sat 21:00", sunday),
+            ("21:00", datetime!(2026-12-26 21:00)),
+        ] {
+            assert_eq!(check(from, old), Ok(()), "{from}");
         }
     }
 

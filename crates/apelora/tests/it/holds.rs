@@ -402,8 +402,13 @@ fn a_window_is_moved_by_its_author_and_the_answer_has_local_time() {
         &site.run("anna", "move n1 n3 --from 2d", 1).out,
         &["several windows", &uuid, "no such window"],
     );
-    assert_eq!(site.results("anna", &format!("move --window {uuid} --from 2d"), 0), "moved");
-    assert_says(&site.run("anna", "move --ref CHG-2 --from 2d", 1).err, &["no such window"]);
+    assert_eq!(site.results("anna", &format!("move --window {uuid} --from in~2d"), 0), "moved");
+    assert_says(
+        &site.run("anna", "move --ref chg-1 --from 2d", 1).err,
+        &["no such window", "references: CHG-1"],
+    );
+    assert_says(&site.run("anna", "move n2 --from +1d", 1).out, &["(from now), or", "(from the old start)"]);
+    assert_eq!(site.results("anna", "move n2 --from 2020-07-12T22:00Z", 1), "refused");
 }
 
 #[test]

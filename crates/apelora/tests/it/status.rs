@@ -111,6 +111,7 @@ fn a_site_that_never_had_a_worker_has_a_verdict_on_its_holds() {
         holds.contains("<title>Holds") && !holds.contains("needed") && !holds.contains("Instances"),
         "{holds}"
     );
+    assert!(get("/ui/settings").1.contains("has no cluster"));
 
     sql(&server, r#"UPDATE node_maintenance SET extra = '{"until": "2020-01-01T00:00:00+00:00"}'"#);
     let overdue = server.run(&["status"]);

@@ -196,6 +196,11 @@ impl Cloud {
                 .iter()
                 .fold(value.clone(), |text, (key, part)| text.replace(&format!("{{{key}}}"), part));
         }
+        for (key, _) in
+            self.values.iter().filter(|(key, value)| known.contains_key(*key) && value.contains('{'))
+        {
+            self.warnings.push(format!("{key} has a name in braces that the entry does not set"));
+        }
         if let Some((path, home)) = self.values.get_mut("cacert").zip(shell("HOME"))
             && path.starts_with("~/")
         {
