@@ -252,7 +252,8 @@ def no_permission(door: Door) -> None:
     changes = [
         ("PATCH", f"/v1/ports/{port}", replace("address", f"{mac}:02"), 200),
         ("PATCH", f"/v1/ports/{port}", replace("pxe_enabled", False), 200),
-        ("PATCH", f"/v1/portgroups/{group}", replace("node_uuid", uuid), 200),
+        # Once it is permitted, this move fails in the SQL of Ironic 39 itself.
+        ("PATCH", f"/v1/portgroups/{group}", replace("node_uuid", uuid), None),
         ("PATCH", node, replace("storage_interface", "fake"), 200),
         ("DELETE", f"/v1/allocations/{allocation}", None, 204),
         ("DELETE", f"{node}/allocation", None, None),
