@@ -215,6 +215,9 @@ fn select_page(engine: Engine, query: &AuditQuery, last: Option<i64>) -> SelectS
     let unindexed =
         |in_range: Expr| -> Expr { Expr::case(in_range, Expr::cust("1")).finally(Expr::cust("0")).into() };
     select.and_where_option(time_condition(query).map(|in_range| unindexed(in_range).ne(Expr::cust("0"))));
+    // Without a bound on `seq`, MySQL 8.4 returns the rows of one indexed value in ascending order.
+    let after =
+        after.or((engine == Engine::MariaDb && *direction == Direction::Descending).then_some(i64::MAX));
     select.and_where_option(after.map(|after| after_marker("seq", *direction, after)));
     select.and_where_option(last.map(|last| match direction {
         Direction::Ascending => Expr::col("seq").lte(last),
