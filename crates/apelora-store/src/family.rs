@@ -16,9 +16,18 @@ impl Store {
     pub const FAMILY_COLUMNS: [NodeColumn; 5] =
         [NodeColumn::Id, NodeColumn::Uuid, NodeColumn::Name, NodeColumn::ParentNode, NodeColumn::DriverInfo];
 
+    /// Reads some columns of a node, but only if no hold can concern it. That is the usual case, and costs one query.
+    pub fn free_node<'a>(
+        &'a self,
+        key: &'a NodeKey,
+        columns: &'a [NodeColumn],
+    ) -> BoxFuture<'a, Result<Option<NodeRow>, StoreError>> {
+        Box::pin(async move { Ok(node::read_if_free(&mut self.reader().await?, key, columns).await?) })
+    }
+
     /// Returns those of a node and its relatives that have active entries. No row is locked.
     ///
-    /// `row` must have [`Self::FAMILY_COLUMNS`]. A node without relatives costs two indexed queries.
+    /// `row` must have [`Self::FAMILY_COLUMNS`].
     pub fn family(&self, row: NodeRow) -> BoxFuture<'_, Result<Vec<(Relation, LockedNode)>, StoreError>> {
         Box::pin(async move {
             let mut conn = self.reader().await?;

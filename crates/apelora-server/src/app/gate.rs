@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::maintenance::plan_operation;
 use super::nodes::plan_deletion;
-use super::{App, RequestContext, check_access, store_error};
+use super::{App, FACT_COLUMNS, RequestContext, check_access, key, store_error};
 use crate::authorise::{self, RequiredRules};
 use crate::baremetal_route::Ident;
 use crate::error::ApiError;
@@ -24,6 +24,9 @@ impl App {
         action: Action,
         target: Option<&str>,
     ) -> Result<(), ApiError> {
+        if self.is_free(cx, ident).await? {
+            return Ok(());
+        }
         let row = self.node(cx, ident, cx.rule, &Store::FAMILY_COLUMNS).await?;
         let node = row.facts();
         let actor = authorise::authority(cx.caller, &node);
@@ -35,6 +38,15 @@ impl App {
         })
     }
 
+    /// Whether the node exists, and no hold can concern it. Fails if the caller may not ask about such a node.
+    async fn is_free(&self, cx: RequestContext<'_>, ident: &Ident) -> Result<bool, ApiError> {
+        let Some(key) = key(&ident.text, cx.version)? else { return Ok(false) };
+        let Some(row) = self.store.free_node(&key, &FACT_COLUMNS).await.map_err(store_error)? else {
+            return Ok(false);
+        };
+        check_access(cx, &ident.text, cx.rule.into(), &row.facts()).map(|()| true)
+    }
+
     /// Checks that Ironic may delete a node, and writes its entries into the audit trail.
     ///
     /// Returns the node's UUID, or `None` if the node has nothing to record.
@@ -43,6 +55,9 @@ impl App {
         cx: RequestContext<'_>,
         ident: &Ident,
     ) -> Result<Option<String>, ApiError> {
+        if self.is_free(cx, ident).await? {
+            return Ok(None);
+        }
         let columns = [NodeColumn::Protected, NodeColumn::InstanceUuid, NodeColumn::ProvisionState];
         let row = self.node(cx, ident, cx.rule, &columns).await?;
         let key = NodeKey::Uuid(row.facts().uuid);

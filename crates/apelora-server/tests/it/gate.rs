@@ -1,7 +1,7 @@
 //! Tests the routes that the plugin and the gateway call around a request to Ironic.
 
 use apelora_maintenance::Stamp;
-use apelora_store::AuditQuery;
+use apelora_store::{AuditQuery, NodeColumn, NodeKey};
 use serde_json::{Value, json};
 use time::macros::datetime;
 
@@ -176,4 +176,31 @@ async fn a_change_check_gives_no_decision_to_a_caller_who_may_not_see_the_node()
     assert!(matches!(check(&other, "n1").await, (403, false, _)));
     assert_eq!(check(&other, "n1").await, check(&other, "n2").await);
     assert_eq!(check(&operator, "n2").await.0, 204);
+}
+
+#[tokio::test]
+async fn only_a_node_that_no_hold_can_concern_is_free() {
+    for (engine, lab) in lab::engines().await {
+        let names = ["free", "parent", "child", "cleared", "flagged", "booked"];
+        let mut uuids = Vec::new();
+        for name in names {
+            uuids.push(lab.node(name).await);
+        }
+        lab.entry("cleared", "power_lock", "RAM").await;
+        let window = json!({"type": "scheduled_window", "from": "2099-01-01T00:00:00Z", "until": "2099-01-02T00:00:00Z"});
+        let (latest, body) = (
+            [("OpenStack-API-Version", "baremetal-maintenance 1.1"), ("Content-Type", "application/json")],
+            window.to_string(),
+        );
+        client::send(lab.address, "POST", "/v1/nodes/booked/maintenance", &latest, Some(body.as_bytes()))
+            .await
+            .expect(201);
+        lab.sql(&format!("UPDATE nodes SET parent_node = '{}' WHERE name = 'child'", uuids[1])).await;
+        lab.sql("UPDATE nodes SET maintenance = (name = 'flagged')").await;
+        for name in names {
+            let found =
+                lab.store.free_node(&NodeKey::Name(name.to_owned()), &[NodeColumn::Uuid]).await.unwrap();
+            assert_eq!(found.is_some(), name == "free", "{engine}: {name}");
+        }
+    }
 }

@@ -80,6 +80,29 @@ pub(crate) async fn read(
     Ok(fetch(conn, &select, columns).await?.pop())
 }
 
+/// Like [`read`], but finds only a node that is in service, and has no entry, planned window, parent or child.
+pub(crate) async fn read_if_free(
+    conn: &mut Conn,
+    key: &NodeKey,
+    columns: &[NodeColumn],
+) -> Result<Option<NodeRow>, DbError> {
+    let layout = Layout::new(columns);
+    let mut select = select(conn.engine(), layout.columns(), AbsentColumns::of(conn).await?);
+    select.and_where(has_key(key)).and_where(col(NodeColumn::Maintenance).eq(false));
+    select.and_where(conn.engine().usually_null(NodeColumn::ParentNode.name()));
+    for (table, column, own) in [
+        (super::entry::TABLE, "node_id", "id"),
+        (super::window::TABLE, "node_id", "id"),
+        (TABLE, "parent_node", "uuid"),
+    ] {
+        let is_related = Expr::col(("other", column)).equals((TABLE, own));
+        let related =
+            Query::select().expr(Expr::cust("1")).from_as(table, "other").and_where(is_related).take();
+        select.and_where(Expr::exists(related).not());
+    }
+    Ok(fetch(conn, &select, layout.columns()).await?.pop())
+}
+
 /// Locks a node and reads every column.
 pub(crate) async fn lock(conn: &mut Conn, key: &NodeKey) -> Result<Option<NodeRow>, DbError> {
     let absent = AbsentColumns::of(conn).await?;
