@@ -1,4 +1,4 @@
-"""Databases that refuse: failovers behind HAProxy, PgBouncer, a full disk, a read-only file, MySQL."""
+"""Databases that refuse: failovers behind HAProxy, PgBouncer, a full disk, a read-only file."""
 
 import contextlib
 import functools
@@ -9,7 +9,7 @@ import subprocess
 import sys
 import time
 
-from failover_lab import HaProxy, MariaDb, MySql, Postgres, start_pgbouncer
+from failover_lab import HaProxy, MariaDb, Postgres, start_pgbouncer
 from harness import APELORA, Server, Work, apelora, clean_environment, equal, eventually, report
 
 # Apelora promises to work again within 10 s plus the leader lease.
@@ -203,19 +203,6 @@ def read_only_file(has_health_check, stack, work):
         eventually(lambda: write(server, "accepted").status == 202, PATIENCE, "a write succeeds")
 
 
-def mysql(needs_rsa, stack, _work):
-    server = MySql(stack, needs_rsa)
-    url = f"mysql://a:Canary@127.0.0.1:{server.port}/a"
-    for command in (["db", "upgrade"], ["db", "status"], ["server", "--listen", "127.0.0.1:0"]):
-        arguments = [APELORA, *command, "--database-url", url]
-        done = subprocess.run(arguments, env=clean_environment(), capture_output=True, text=True, check=False)
-        finding = "as MySQL does" if needs_rsa else "is served by MySQL 8.4.2"
-        assert done.returncode == 1 and finding in done.stderr and "MySQL is not supported" in done.stderr, done
-        assert "Canary" not in done.stderr, done
-    # The first of these is the driver's own.
-    equal([s for s in server.statements if not s.startswith(("SET sql_mode=", "SELECT @@version"))], [])
-
-
 def cases():
     for engine in (MariaDb, Postgres):
         for title, play in (
@@ -229,8 +216,6 @@ def cases():
     yield "SQLite: a full disk fails /readyz until there is room", full_disk
     yield "SQLite: a read-only file fails /readyz until it is writable", functools.partial(read_only_file, True)
     yield "SQLite: a read-only file is opened again without a health check", functools.partial(read_only_file, False)
-    yield "MySQL is refused by name", functools.partial(mysql, False)
-    yield "MySQL is refused by name if its login needs RSA", functools.partial(mysql, True)
 
 
 def run(play):

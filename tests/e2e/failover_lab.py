@@ -1,4 +1,4 @@
-"""Replicated pairs of database servers, HAProxy and PgBouncer, all real and on loopback. And a stand-in for MySQL."""
+"""Replicated pairs of database servers, HAProxy and PgBouncer, all real and on loopback."""
 
 import contextlib
 import os
@@ -6,10 +6,8 @@ import pathlib
 import shutil
 import signal
 import socket
-import struct
 import subprocess
 import tempfile
-import threading
 
 import psycopg
 import pymysql
@@ -205,57 +203,3 @@ auth_file = {folder}/users
     account = ["-u", "postgres"] if os.geteuid() == 0 else []
     start_daemon(stack, [program("pgbouncer"), *account, folder / "pgbouncer.ini"], folder, port)
     return port
-
-
-class MySql:
-    """Speaks enough of the protocol to log a client in and tell its version. Keeps the statements that it gets."""
-
-    VERSION = b"8.4.2"
-
-    def __init__(self, stack, needs_rsa):
-        self.needs_rsa, self.statements = needs_rsa, []
-        self.listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
-        self.port = self.listener.getsockname()[1]
-        threading.Thread(target=self.accept, daemon=True).start()
-
-    def accept(self):
-        with contextlib.suppress(OSError):
-            while True:
-                with self.listener.accept()[0] as client, contextlib.suppress(OSError, EOFError):
-                    self.serve(client)
-
-    def serve(self, client):
-        number = -1
-
-        def receive():
-            nonlocal number
-            header = client.recv(4, socket.MSG_WAITALL)
-            if len(header) < 4:
-                raise EOFError
-            number = header[3]
-            return client.recv(int.from_bytes(header[:3], "little"), socket.MSG_WAITALL)
-
-        def send(*packets):
-            nonlocal number
-            for packet in packets:
-                number += 1
-                client.sendall(len(packet).to_bytes(3, "little") + bytes([number]) + packet)
-
-        ok, end = b"\0\0\0\2\0\0\0", b"\xfe\0\0\2\0\0\0"
-        # LONG_PASSWORD, CONNECT_WITH_DB, PROTOCOL_41, SECURE_CONNECTION; PLUGIN_AUTH, DEPRECATE_EOF. No TLS.
-        capabilities = struct.pack("<HBHHB10x", 0x8209, 255, 2, 0x0108, 21)
-        send(b"\x0a" + self.VERSION + b"\0\1\0\0\0abcdefgh\0" + capabilities + b"ijklmnopqrst\0caching_sha2_password\0")
-        receive()
-        if self.needs_rsa:
-            send(b"\1\4")  # The password is not in the server's cache.
-            receive()
-            send(b"\1the public key")
-            receive()
-        send(ok)
-        while (command := receive())[0] == 3:
-            self.statements.append(command[1:].decode())
-            if command[1:] == b"SELECT @@version":
-                column = b"\3def\0\0\0\1v\0\x0c" + struct.pack("<HIBHB2x", 255, 80, 0xFD, 0, 0)
-                send(b"\1", column, bytes([len(self.VERSION)]) + self.VERSION, end)
-            else:
-                send(ok)

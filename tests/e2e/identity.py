@@ -249,7 +249,8 @@ def scenarios_1_to_4():
         mate.apelora_refused(disk['uuid'], 'node', 'maintenance', 'add', NODE, '--type', 'hardware_failure')
         people.operator.apelora('node', 'maintenance', 'remove', NODE, power['uuid'])
         # The command asks for typed API 1.1 and adds its result; this list is at 1.0.
-        added = {'reference': '', 'planned': False, 'overdue': False, 'own': True, 'result': 'held'}
+        added = {'reference': '', 'planned': False, 'overdue': False, 'own': True, 'result': 'held',
+                 'asserted_by_name': 'owner-a-member'}
         equal([{**entry, **added} for entry in people.owner.entries()], [disk])
         released = [one for one in json.loads(people.owner.openstack('node', 'history', 'list', NODE, '--long', '-f', 'json'))
                     if 'released' in one['event']]

@@ -142,7 +142,7 @@ def nothing_is_red():
 
 def rack_window():
     says(holds(ANNA, "add --type scheduled_window --ref CHG-12 --from 3d --until 4h", *RACK), "3 planned", "power_lock")
-    told("3 windows planned", ANNA)
+    told(f"Planned by {ANNA}", "CHG-12")
     says(holds(BEN, "move --ref CHG-12 --from", "in 4d", code=1), "Only its author")
     says(holds(ANNA, "move --ref CHG-12 --from", "in 10d"), "3 moved")
     equal([is_held(node) for node in RACK], [False] * 3)
@@ -205,10 +205,11 @@ if __name__ == "__main__":
     LAB.report(
         [
             ("the image adopts Ironic's database by Ironic's URL, and gets healthy", lambda: install(sys.argv[1])),
+            # These two come first, because the pauses between messages about holds grow.
+            ("a legal hold refuses with a trace, and its text reaches no message", legal_hold),
+            ("a rack's window is planned, moved, and announced before it ends", rack_window),
             ("two people hold a node and see each other's names, and a tenant sees neither", two_teams),
             ("nothing is red", nothing_is_red),
-            ("a rack's window is planned, moved, and announced before it ends", rack_window),
-            ("a legal hold refuses with a trace, and its text reaches no message", legal_hold),
             ("a typo is amended, and a forgotten hold is found by its author's name", typo_and_forgotten_hold),
             ("an old reason becomes a typed hold without a gap", old_reason_becomes_typed),
             ("a program releases its own hold and no other", program),

@@ -280,6 +280,8 @@ def ntfy(stack: Stack, work: pathlib.Path) -> None:
     if not (program := os.environ.get("APELORA_TEST_NTFY")):
         raise Skip(os.environ["NO_NTFY"])
     server, receiver = start_server(stack, work), Ntfy(stack, program, work)
+    # A site that has had a worker calls for a person, with the highest priority.
+    Sqlite(work).write("INSERT INTO apelora_worker VALUES ('00000000-0000-4000-8000-000000000001', 0, '{}')")
     notify(server, "add", "ntfy", f"{receiver.url}/SECRET", "--secret-file", "-", stdin=receiver.token)
     hold(server, "n1", REASON + "ü" * 9_000)
     wait(lambda: targets(server)["ntfy"]["delivered_at"] and len(receiver.messages("SECRET")) == 2, "two messages")

@@ -9,7 +9,7 @@ use crate::command_error::CommandError;
 use crate::config::EnvVars;
 use crate::output::{print, terminal_width};
 use crate::printable::printable;
-use crate::table::{Fit, Table, render_fields};
+use crate::table::{Fit, Table, hanging_indent, render_fields};
 
 pub(super) fn run(command: SettingsCommand, environment: EnvVars) -> Result<(), CommandError> {
     let SettingsCommand::Show(common) = command;
@@ -19,7 +19,11 @@ pub(super) fn run(command: SettingsCommand, environment: EnvVars) -> Result<(), 
 }
 
 fn render(settings: &Settings) -> String {
-    let mut text = format!("{}\n\nServer\n{}", printable(&settings.leader.sentence), table(&settings.server));
+    let mut text = format!(
+        "{}\n\nServer\n{}",
+        hanging_indent("", &settings.leader.sentence, terminal_width()),
+        table(&settings.server)
+    );
     if !settings.worker.is_empty() {
         text.push_str(&format!("\n\nWorker\n{}", table(&settings.worker)));
     }
