@@ -29,7 +29,7 @@ pub enum FieldProblem {
         "Only a scheduled_window has a from: other entries begin at once. Leave from out, or change the type"
     )]
     StartWithoutWindow,
-    /// The request moves a window, and has another type.
+    /// The request has `moves`, but its type is not `scheduled_window`.
     #[error("Only a scheduled_window can be moved. Leave moves out, or change the type")]
     MoveWithoutWindow,
     /// A window's `extra` has one of the keys that Apelora writes itself.
