@@ -27,8 +27,8 @@ pub(super) enum DriverConn {
 pub(crate) enum Commit {
     Own,
     /// On SQLite, the transactions that wait for the writer at the same time are committed as one, so that they wait
-    /// for the disk only once. If one of them fails after it has written, or is cancelled, the others fail with a
-    /// conflict.
+    /// for the disk only once. One that fails takes back only its own changes. If one is cancelled, the others
+    /// fail with a conflict.
     Shared,
 }
 
@@ -278,25 +278,23 @@ impl Conn {
     /// # Errors
     /// Fails if the transaction has seen the changes of others, with which it would have shared its commit, and these
     /// were not stored. The decision is then void.
-    pub(crate) async fn decline(self) -> Result<(), DbError> {
-        let has_joined = self.has_joined();
-        if has_joined && !self.has_written {
+    pub(crate) async fn decline(mut self) -> Result<(), DbError> {
+        if let DriverConn::Sqlite(conn) = &mut self.driver_conn
+            && conn.has_joined()
+        {
+            conn.undo()?;
+            self.has_written = false;
             return self.commit().await;
         }
         self.rollback().await;
-        if has_joined { Err(SqliteConn::rolled_back()) } else { Ok(()) }
+        Ok(())
     }
 
     /// Rolls back. If that fails, the connection is closed, which has the same effect.
     pub(crate) async fn rollback(mut self) {
-        let has_only_changes_of_others = self.has_joined() && !self.has_written;
-        if has_only_changes_of_others || self.control(Control::Rollback).await.is_ok() {
+        if self.control(Control::Rollback).await.is_ok() {
             self.make_idle().await;
         }
-    }
-
-    fn has_joined(&self) -> bool {
-        matches!(&self.driver_conn, DriverConn::Sqlite(conn) if conn.has_joined())
     }
 
     /// Lets the connection return to its pool after a transaction. If that fails, it is closed instead.

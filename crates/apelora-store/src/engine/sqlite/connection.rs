@@ -19,15 +19,17 @@ pub(in crate::engine) struct SqliteConn {
     /// waiting for that thread, the connection is closed.
     loan: Option<Box<Loan>>,
     commit: Commit,
+    /// Whether this transaction has joined others, and a savepoint separates its changes from theirs.
+    has_savepoint: bool,
 }
 
 impl SqliteConn {
     pub(super) fn new(loan: Loan) -> Self {
-        Self { loan: Some(Box::new(loan)), commit: Commit::Own }
+        Self { loan: Some(Box::new(loan)), commit: Commit::Own, has_savepoint: false }
     }
 
     /// The error of a transaction that was rolled back together with another.
-    pub(in crate::engine) fn rolled_back() -> DbError {
+    fn rolled_back() -> DbError {
         DbError::new(ErrorClass::Serialization, "a transaction with the same commit was rolled back")
     }
 
@@ -81,13 +83,17 @@ impl SqliteConn {
     /// Begins or ends a transaction.
     pub(in crate::engine) async fn control(&mut self, control: Control) -> Result<(), DbError> {
         match control {
-            Control::BeginWrite if self.has_joined() => Ok(()),
+            Control::BeginWrite if self.has_joined() => {
+                self.has_savepoint = true;
+                self.session()?.control("SAVEPOINT own")
+            }
             Control::BeginWrite | Control::BeginRead => match self.session()?.control(control.sql()) {
                 Err(error) if error.class == ErrorClass::LockWait => self.run(control.sql().to_owned()).await,
                 result => result,
             },
             Control::Commit if self.commit == Commit::Shared => self.share_commit().await,
             Control::Commit => self.run(control.sql().to_owned()).await,
+            Control::Rollback if self.has_savepoint => self.undo().and_then(|()| self.release_savepoint()),
             Control::Rollback => {
                 let session = self.session()?;
                 session.waiting.clear();
@@ -96,8 +102,20 @@ impl SqliteConn {
         }
     }
 
+    /// Takes back the changes of a transaction that has joined others. Theirs stay, and the transaction stays open.
+    ///
+    /// Fails if SQLite has rolled back everything, as it does on a full disk.
+    pub(in crate::engine) fn undo(&mut self) -> Result<(), DbError> {
+        self.session()?.control("ROLLBACK TO own").map_err(|_| Self::rolled_back())
+    }
+
+    fn release_savepoint(&mut self) -> Result<(), DbError> {
+        if std::mem::take(&mut self.has_savepoint) { self.session()?.control("RELEASE own") } else { Ok(()) }
+    }
+
     /// Gives the connection back with its open transaction, and waits until that is committed.
     async fn share_commit(&mut self) -> Result<(), DbError> {
+        self.release_savepoint()?;
         let mut loan = self.loan.take().ok_or_else(closed)?;
         let (sender, committed) = oneshot::channel();
         loan.session.waiting.push(sender);

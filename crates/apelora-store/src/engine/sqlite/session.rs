@@ -83,8 +83,11 @@ impl Session {
         let session = Self { conn, slow: HashSet::new(), waiting: Vec::new() };
         session.run(match access {
             Access::Read => "PRAGMA query_only = 1",
-            // With FULL, committed changes survive a power loss.
-            Access::Write => "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA foreign_keys = ON",
+            // With FULL, committed changes survive a power loss. A savepoint would otherwise need a temporary file.
+            Access::Write => {
+                "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA foreign_keys = ON; \
+                 PRAGMA temp_store = MEMORY"
+            }
         })?;
         Ok(session)
     }

@@ -98,20 +98,40 @@ async fn a_failed_commit_fails_for_all_who_share_it() {
 }
 
 #[tokio::test]
-async fn those_who_share_a_commit_with_a_broken_off_transaction_are_told_to_repeat() {
-    for end in ["drop", "rollback", "decline"] {
+async fn those_who_share_a_commit_with_a_cancelled_transaction_are_told_to_repeat() {
+    let (_dir, pools) = database().await;
+    let (first, mut second) = two_writers(&pools, 1, Commit::Shared).await;
+    insert(&mut second, 2).await.unwrap();
+    drop(second);
+    let error = first.await.unwrap_err();
+    assert!(error.proves_rollback() && error.is_transient(), "{error}");
+    assert_eq!(seen_by(&mut pools.writer(None).await.unwrap()).await, [0; 0]);
+}
+
+#[tokio::test]
+async fn a_transaction_that_fails_after_it_has_written_takes_back_only_its_own_changes() {
+    for is_refusal in [false, true] {
         let (_dir, pools) = database().await;
         let (first, mut second) = two_writers(&pools, 1, Commit::Shared).await;
         insert(&mut second, 2).await.unwrap();
-        match end {
-            "drop" => drop(second),
-            "rollback" => second.rollback().await,
-            _ => assert!(second.decline().await.unwrap_err().is_transient()),
+        if is_refusal {
+            second.decline().await.unwrap();
+        } else {
+            second.rollback().await;
         }
-        let error = first.await.unwrap_err();
-        assert!(error.proves_rollback() && error.is_transient(), "{end}: {error}");
-        assert_eq!(seen_by(&mut pools.writer(None).await.unwrap()).await, [0; 0], "{end}");
+        first.await.unwrap();
+        assert_eq!(stored(&pools).await, [1]);
     }
+}
+
+#[tokio::test]
+async fn no_commit_is_confirmed_after_sqlite_has_rolled_everything_back() {
+    let (_dir, pools) = database().await;
+    let (first, mut second) = two_writers(&pools, 1, Commit::Shared).await;
+    let error = second.execute(Sql::plain("INSERT OR ROLLBACK INTO t VALUES (1)")).await.unwrap_err();
+    second.abandon(&error).await;
+    assert!(first.await.unwrap_err().proves_rollback());
+    assert_eq!(stored(&pools).await, [0; 0]);
 }
 
 #[tokio::test]
