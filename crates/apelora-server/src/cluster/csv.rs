@@ -17,19 +17,23 @@ pub(super) fn write_row<'a>(out: &mut String, cells: impl IntoIterator<Item = &'
     out.push_str("\r\n");
 }
 
-/// Appends a cell. If a spreadsheet could read `text` as a formula, an apostrophe is put in front.
+/// Appends a cell. An apostrophe goes before everything that a spreadsheet could read as a formula.
+///
+/// A spreadsheet that splits at semicolons or tabs sees no quotes around the cell. To it, a new cell begins after
+/// each of those, and after each line break.
 fn write_cell(out: &mut String, text: &str) {
-    let is_formula = text.starts_with(FORMULA_PREFIXES);
-    if !is_formula && !text.contains(['"', ',', '\r', '\n']) {
-        out.push_str(text);
-        return;
+    let is_quoted = text.starts_with(FORMULA_PREFIXES) || text.contains(['"', ',', '\r', '\n']);
+    out.extend(is_quoted.then_some('"'));
+    out.extend(text.starts_with(FORMULA_PREFIXES).then_some('\''));
+    let mut pieces = text.split_inclusive([';', '\t', '\r', '\n']);
+    out.push_str(&pieces.next().unwrap_or_default().replace('"', "\"\""));
+    for piece in pieces {
+        // Spaces and quotes at the start of a cell may be dropped.
+        let start = piece.trim_start_matches(|c: char| c.is_whitespace() || c == '"');
+        out.extend(start.starts_with(FORMULA_PREFIXES).then_some('\''));
+        out.push_str(&piece.replace('"', "\"\""));
     }
-    out.push('"');
-    if is_formula {
-        out.push('\'');
-    }
-    out.push_str(&text.replace('"', "\"\""));
-    out.push('"');
+    out.extend(is_quoted.then_some('"'));
 }
 
 #[cfg(test)]
@@ -71,5 +75,12 @@ mod tests {
         }
         assert_eq!(cell("=\"x\""), "\"'=\"\"x\"\"\"");
         assert_eq!(cell("a=b"), "a=b");
+    }
+
+    #[test]
+    fn nothing_is_calculated_if_the_file_is_split_elsewhere() {
+        assert_eq!(cell("disk 3;=1+1;slot 4"), "disk 3;'=1+1;slot 4");
+        assert_eq!(cell("a; @b\t+1"), "a;' @b\t'+1");
+        assert_eq!(cell("a;\"=1\"\r\n-2"), "\"a;'\"\"=1\"\"\r\n'-2\"");
     }
 }
