@@ -49,8 +49,9 @@ pub(crate) struct TrackedMember {
     pub(crate) bar: Option<BarOfProof>,
     /// For how long this leader has been able to send that bar, and when it last counted.
     pub(crate) witness_wait: Option<(Duration, BootTime)>,
-    /// The reasons and time of the last refused power-off that was written to the audit trail.
-    pub(crate) last_audited: Option<(BTreeSet<ReasonCode>, BootTime)>,
+    /// The reasons and time of the last refused power-off that was written to the audit trail, and how many rows
+    /// in a row had these reasons.
+    pub(crate) last_audited: Option<(BTreeSet<ReasonCode>, BootTime, u8)>,
     /// The watch that reads the member's BMC.
     pub(crate) watch: Option<Watch>,
     /// When the member's BMC last read Off. The field is cleared when the BMC reports a running system.

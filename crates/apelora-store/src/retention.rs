@@ -1,6 +1,6 @@
-//! Deletes old rows of history, audit trail, change feed, instance restarts and outbox.
+//! Deletes old rows of history, audit trail, change feed, instance restarts, refused fence records and outbox.
 //!
-//! Fence records, their evidence and proofs are never deleted.
+//! Other fence records, their evidence and proofs are never deleted.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use time::PrimitiveDateTime;
 
 use crate::engine::{Conn, DbError, clock};
-use crate::leader::recovery;
+use crate::leader::{recovery, refused_records};
 use crate::messages::{OUTBOX, hold_events};
 use crate::retry::{Abort, RetryableWrite};
 use crate::table::{audit, change_feed, delete_oldest, history};
@@ -96,6 +96,16 @@ impl Store {
         })
     }
 
+    /// Deletes the fence records that were refused more than `max_age` ago. Returns their number.
+    ///
+    /// # Errors
+    /// Fails only on a database error. Rows deleted before the error stay deleted.
+    pub fn prune_refused_records(&self, max_age: Duration) -> BoxFuture<'_, Result<u64, StoreError>> {
+        Box::pin(async move {
+            self.delete_all(DeleteBatch::Refused { max_age, clock_offset: self.clock_offset() }).await
+        })
+    }
+
     /// Deletes messages and hold events that have waited for longer than `max_age`. Returns their number.
     ///
     /// # Errors
@@ -128,6 +138,8 @@ enum DeleteBatch {
     Log { table: &'static str, before: PrimitiveDateTime },
     /// Obsolete instance restarts. Their age is measured on the database's clock.
     Recoveries { max_age: Duration, clock_offset: i64 },
+    /// Refused fence records. Their age is measured on the database's clock.
+    Refused { max_age: Duration, clock_offset: i64 },
     /// The oldest rows of the outbox or of the hold events. Their age is measured on the database's clock.
     Waiting { table: &'static str, max_age: Duration, clock_offset: i64 },
 }
@@ -151,6 +163,10 @@ impl RetryableWrite for DeleteBatch {
             Self::Waiting { table, max_age, clock_offset } => {
                 let before = clock::read(tx, clock_offset).await?.before(max_age);
                 delete_oldest(tx, table, before.0, BATCH_SIZE).await?
+            }
+            Self::Refused { max_age, clock_offset } => {
+                let before = clock::read(tx, clock_offset).await?.before(max_age);
+                refused_records::delete_old(tx, before, BATCH_SIZE).await?
             }
             Self::Recoveries { max_age, clock_offset } => {
                 let before = clock::read(tx, clock_offset).await?.before(max_age);

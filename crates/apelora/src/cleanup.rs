@@ -1,7 +1,7 @@
 //! Background tasks of `apelora server` that delete old rows.
 //!
 //! They prune the node history, the table of recent change ids and the outbox. If configured, they also prune
-//! the audit trail and the records of finished instance restarts.
+//! the audit trail, and the records of finished instance restarts and of refused power-offs.
 
 use std::time::Duration;
 
@@ -94,6 +94,11 @@ async fn prune_audit(store: Store, days: u32, now: fn() -> PrimitiveDateTime) {
             Ok(0) => {}
             Ok(rows) => tracing::info!(rows, "finished restarts pruned"),
             Err(error) => log_failure("pruning of finished restarts", &error),
+        }
+        match store.prune_refused_records(DAY * days).await {
+            Ok(0) => {}
+            Ok(rows) => tracing::info!(rows, "refused power-offs pruned"),
+            Err(error) => log_failure("pruning of refused power-offs", &error),
         }
     }
 }

@@ -177,7 +177,10 @@ impl Supervisor {
         }
         if let (Write::Refused(refusals), Ok(_)) = (&write, &result) {
             for refusal in refusals {
-                self.tracker.member_mut(&refusal.member).last_audited = Some((refusal.reasons.clone(), now));
+                let last = &mut self.tracker.member_mut(&refusal.member).last_audited;
+                let same = last.take().filter(|(reasons, ..)| *reasons == refusal.reasons);
+                *last =
+                    Some((refusal.reasons.clone(), now, same.map_or(1, |(.., rows)| rows.saturating_add(1))));
             }
         }
         // The next pass reads what a person or the member has changed, and the guards then refuse too. Any other

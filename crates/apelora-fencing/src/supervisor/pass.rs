@@ -347,13 +347,20 @@ impl Supervisor {
     /// Queues an audit row for each member whose power-off the guards refuse.
     ///
     /// Members that are still in their grace period are skipped. The leader audits a refusal when its reasons
-    /// change, and again after `Limits::audit_repeat_interval`.
+    /// change, and a few more times after `Limits::audit_repeat_interval`.
     fn queue_refusals(&mut self, now: BootTime, world: &World, decision: &Decision) {
         use ReasonCode::{AlreadyFenced, AlreadyInProgress, PersonConfirmed};
+        const EQUAL_ROWS_MAX: u8 = 10;
         self.writes.pending.refusals.clear();
         for (facts, verdict) in world.members.iter().zip(&decision.verdicts) {
             let is_past_grace =
                 facts.status == Some(ListedStatus::Offline) && facts.offline_for >= Some(world.fence_after);
+            if facts.status == Some(ListedStatus::Online) {
+                // The next failure has rows of its own.
+                if let Some((.., rows)) = &mut self.tracker.member_mut(&facts.name).last_audited {
+                    *rows = 0;
+                }
+            }
             if !is_past_grace || verdict.action.opens_record() {
                 continue;
             }
@@ -363,8 +370,9 @@ impl Supervisor {
                 continue;
             }
             let tracked = self.tracker.member_mut(&facts.name);
-            let is_audited = tracked.last_audited.as_ref().is_some_and(|(before, at)| {
-                *before == reasons && now.since(*at) < self.limits.audit_repeat_interval
+            let is_audited = tracked.last_audited.as_ref().is_some_and(|(before, at, rows)| {
+                *before == reasons
+                    && (*rows >= EQUAL_ROWS_MAX || now.since(*at) < self.limits.audit_repeat_interval)
             });
             if !is_audited {
                 let guard_values = guard_values(world, facts.offline_for);

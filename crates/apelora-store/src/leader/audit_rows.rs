@@ -51,6 +51,8 @@ pub(super) struct AuditDetails {
     pub(super) outcome: Option<RecordOutcome>,
     /// The action to store instead of the [`AuditRow`]'s.
     pub(super) action: Option<&'static str>,
+    /// Whether the event only repeats earlier rows, and so gets none.
+    pub(super) is_left_out: bool,
 }
 
 impl AuditDetails {

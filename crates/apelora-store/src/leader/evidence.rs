@@ -16,7 +16,7 @@ use crate::engine::clock::micros;
 use crate::engine::{Conn, DbError, DbTime};
 use crate::table::CHUNK_SIZE;
 
-const TABLE: &str = "apelora_fence_evidence";
+pub(super) const TABLE: &str = "apelora_fence_evidence";
 
 const COLUMNS: [(&str, CellKind); 5] = [
     ("at", CellKind::Int),

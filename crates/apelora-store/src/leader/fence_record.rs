@@ -18,7 +18,7 @@ use crate::engine::clock::micros;
 use crate::engine::{Conn, DbError, DbTime};
 use crate::table::RowReader;
 
-const TABLE: &str = "apelora_fence_record";
+pub(super) const TABLE: &str = "apelora_fence_record";
 
 const COLUMNS: [(&str, CellKind); 31] = [
     ("seq", CellKind::Int),
@@ -236,22 +236,6 @@ pub(super) async fn last_sent(
         .cond_where(is_power_off)
         .order_by("send_at", Order::Desc)
         .limit(1)
-        .take();
-    Ok(fetch(conn, &select).await?.pop())
-}
-
-/// Reads the member's record with the status `refused` that has `newer` such records after it.
-pub(super) async fn nth_latest_refused(
-    conn: &mut Conn,
-    member: &MemberName,
-    newer: u64,
-) -> Result<Option<StoredRecord>, DbError> {
-    let select = select()
-        .and_where(Expr::col("member").eq(member.as_str()))
-        .and_where(Expr::col("status").eq(RecordStatus::Refused.as_str()))
-        .order_by("seq", Order::Desc)
-        .limit(1)
-        .offset(newer)
         .take();
     Ok(fetch(conn, &select).await?.pop())
 }

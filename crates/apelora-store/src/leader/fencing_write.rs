@@ -16,6 +16,7 @@ use super::audit_rows::{self, AuditDetails, LeaderIdentity};
 use super::evidence::{self, NewEvidence};
 use super::fence_record::{self, RecordEnd};
 use super::member::lease_json;
+use super::refused_records::{self, Repeat};
 use super::transaction::{IdGenerator, LeaderAbort, LeaderTx, LeaderWrite, LockLevel};
 use super::write_steps::{ProofBasis, WriteSteps};
 use super::{LeaderConfig, Warning, inventory, lease, member_node, record_world, status_tables};
@@ -214,10 +215,13 @@ async fn close_record(mut steps: WriteSteps<'_, '_>, final_record: &FinalRecord)
         first_off: audit_rows::off_times(&record, final_record, now).map(|(first, _)| first),
         readings: evidence::count_readings(&final_record.evidence),
     };
+    let repeat = match end.status {
+        RecordStatus::Refused if !end.sent => {
+            refused_records::make_room(steps.tx.conn(), &record, end.reason).await?
+        }
+        _ => Repeat::Audited,
+    };
     fence_record::close(steps.tx, final_record.record, &end).await?;
-    if end.status == RecordStatus::Refused {
-        record_world::prune(steps.tx, &record.row.member).await?;
-    }
     let rows: Vec<NewEvidence> = final_record.evidence.iter().map(NewEvidence::new).collect();
     let base = audit_rows::evidence_base(&record, final_record, now);
     let first_number = evidence::count_rows(steps.tx, final_record.record).await?;
@@ -229,7 +233,13 @@ async fn close_record(mut steps: WriteSteps<'_, '_>, final_record: &FinalRecord)
         inventory.iter().map(|i| format!("{}/{}", i.instance.project, i.instance.name)).collect();
     let details = |steps: &WriteSteps<'_, '_>, event: &AuditRow| match event.action {
         AuditAction::Fenced | AuditAction::DoubleRunEnded => steps.new_proof_details(event, &basis),
-        _ => audit_rows::final_details(&record, final_record, event, now, &instances),
+        _ => {
+            let mut details = audit_rows::final_details(&record, final_record, event, now, &instances);
+            if repeat == Repeat::LastAudited {
+                details.summary += " Further attempts that end like this one get no row.";
+            }
+            AuditDetails { is_left_out: repeat == Repeat::NotAudited, ..details }
+        }
     };
     steps.finish_with(committed, details).await
 }

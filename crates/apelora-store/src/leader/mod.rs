@@ -30,6 +30,7 @@ mod publish;
 mod queries;
 mod record_world;
 pub(crate) mod recovery;
+pub(crate) mod refused_records;
 mod row_types;
 mod run_under_lease;
 mod sharing;

@@ -279,7 +279,9 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         let warnings = entries.values_mut().filter_map(|entry| entry.warning.take()).collect();
         let at = self.tx.now().utc_seconds();
         let mut rows = Vec::with_capacity(self.events.len());
-        for (event, mut details) in self.events.iter().zip(details) {
+        for (event, mut details) in
+            self.events.iter().zip(details).filter(|(_, details)| !details.is_left_out)
+        {
             if let Some(entry) = entries.get(&event.member) {
                 details.node = entry.node_names();
             }

@@ -54,8 +54,8 @@ settings! {
         history_cleanup_interval_secs: u32 = Default("86400"), "SECONDS", number(1..=31_536_000);
         /// Number of history records to delete per transaction (0 to 1000000; 0 disables the clean-up)
         history_cleanup_batch: u32 = Default("1000"), "COUNT", number(0..=1_000_000);
-        /// How many days to keep audit rows and finished instance restarts (0 to 36500; 0 keeps everything).
-        /// Restarts caused by a member's latest failure are always kept
+        /// How many days to keep audit rows, refused power-offs and finished instance restarts (0 to 36500; 0
+        /// keeps everything). Restarts caused by a member's latest failure are always kept
         audit_min_days: u32 = Default("0"), "DAYS", number(0..=36_500);
     }
 }

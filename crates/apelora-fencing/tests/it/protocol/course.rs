@@ -627,3 +627,12 @@ fn a_shutdown_lock_that_cannot_be_released_ends_with_the_boot_time() {
     rig.run(1_220_000);
     assert!(rig.is_fenced(0));
 }
+
+#[test]
+fn a_dead_bmc_is_tried_for_ever_but_the_pauses_between_are_audited_ten_times() {
+    let mut rig = with_failed_member(|_, _| PowerState::On);
+    rig.answers = Some(Box::new(|_, _, _| (0, bmc_error(ReasonCode::BmcUnreachable, true))));
+    rig.run(3 * 3_600_000);
+    assert!(rig.closed_records().len() > 100);
+    assert_eq!(rig.audit.iter().filter(|(_, row)| row.record.is_none()).count(), 10);
+}

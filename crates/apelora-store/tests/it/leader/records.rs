@@ -29,7 +29,7 @@ async fn a_request_that_the_bmc_refused_is_no_power_off() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_record_keeps_its_input_unless_it_is_one_of_many_refused_ones() {
+async fn a_failure_keeps_every_sent_request_and_only_the_first_and_the_latest_refusals() {
     on_every_engine(|lab| async move {
         let store = lab.store().await;
         let leader = lead(&store).await;
@@ -43,7 +43,7 @@ async fn a_record_keeps_its_input_unless_it_is_one_of_many_refused_ones() {
         leader.permit(request(sent, false)).await.0.unwrap();
         commit(&leader, Write::Final(unsuccessful(sent, ReasonCode::ResetRejected, true))).await;
 
-        let refused: Vec<_> = (0..101).map(|_| record_id()).collect();
+        let refused: Vec<_> = (0..30).map(|_| record_id()).collect();
         for &record in &refused {
             leader.renew().await.unwrap();
             commit(&leader, Write::Intent(intent("a", 1, record))).await;
@@ -51,8 +51,24 @@ async fn a_record_keeps_its_input_unless_it_is_one_of_many_refused_ones() {
         }
         let text = store.fence_record_world(sent).await.unwrap().unwrap();
         assert_eq!(serde_json::from_str::<World>(&text).unwrap(), world);
-        assert_eq!(store.fence_record_world(refused[0]).await.unwrap(), None);
-        assert!(store.fence_record_world(refused[1]).await.unwrap().is_some());
+        for (number, &record) in refused.iter().enumerate() {
+            let is_kept = number < 10 || number == 29;
+            assert_eq!(store.fence_record(record).await.unwrap().is_some(), is_kept, "{number}");
+            assert_eq!(store.fence_record_world(record).await.unwrap().is_some(), is_kept, "{number}");
+        }
+        let rows = lab
+            .texts("SELECT summary FROM apelora_audit WHERE reason_code = 'bmc_unreachable' ORDER BY seq")
+            .await;
+        assert!(rows.len() == 10 && rows[9].ends_with("get no row."), "{rows:?}");
+        let records_with_evidence = "SELECT COUNT(DISTINCT record_id) FROM apelora_fence_evidence";
+        assert_eq!(lab.number(records_with_evidence).await, 12);
+
+        let day = std::time::Duration::from_secs(86_400);
+        assert_eq!(store.prune_refused_records(day).await.unwrap(), 0);
+        store.shift_clock(2 * day);
+        assert_eq!(store.prune_refused_records(day).await.unwrap(), 11);
+        assert_eq!(lab.number(records_with_evidence).await, 1);
+        assert!(store.fence_record_world(sent).await.unwrap().is_some());
     })
     .await;
 }
