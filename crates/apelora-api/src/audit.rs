@@ -19,6 +19,9 @@ pub struct AuditTrail {
     /// The URL of the next page, if there may be one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+    /// Why there are no rows, if a filter is probably mistyped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// A row of the audit trail.

@@ -57,6 +57,8 @@ pub struct AuditPage<T> {
     pub rows: T,
     /// The start of the next page, if there may be more rows.
     pub next: Option<AuditCursor>,
+    /// Why there are no rows, if a filter is probably mistyped. The text formats have no warnings.
+    pub warning: Option<String>,
 }
 
 impl Client {
@@ -71,10 +73,11 @@ impl Client {
         cursor: &AuditCursor,
         limit: Option<u32>,
     ) -> Result<AuditPage<Vec<AuditRow>>, ClientError> {
-        let AuditTrail { audit, next } = decode(&self.audit_page(filter, cursor, limit, None).await?)?;
+        let AuditTrail { audit, next, warning } =
+            decode(&self.audit_page(filter, cursor, limit, None).await?)?;
         let last = audit.last().map(|row| row.seq.to_string()).filter(|_| next.is_some());
         let next = last.map(|last| AuditCursor(Some(last))).filter(|next| next != cursor);
-        Ok(AuditPage { rows: audit, next })
+        Ok(AuditPage { rows: audit, next, warning })
     }
 
     /// Like [`audit`](Self::audit), but returns the rows as text in the given format.
@@ -93,7 +96,7 @@ impl Client {
         let next = next_marker(&answer.headers).map(|marker| AuditCursor(Some(marker)));
         let rows = String::from_utf8(answer.body.to_vec())
             .map_err(|_| ClientError::Answer("text that is not UTF-8".to_owned()))?;
-        Ok(AuditPage { rows, next: next.filter(|next| next != cursor) })
+        Ok(AuditPage { rows, next: next.filter(|next| next != cursor), warning: None })
     }
 
     async fn audit_page(

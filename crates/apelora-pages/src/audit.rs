@@ -67,7 +67,10 @@ pub fn audit(viewer: &Viewer, trail: &AuditTrail, filter: &AuditFilter) -> Strin
     let clock = viewer.clock();
     let title = match filter.get("member") {
         _ if trail.audit.is_empty() && filter.0.is_empty() => "Nothing has happened yet.".to_owned(),
-        _ if trail.audit.is_empty() => "Nothing matches.".to_owned(),
+        _ if trail.audit.is_empty() => trail
+            .warning
+            .as_ref()
+            .map_or("Nothing matches.".to_owned(), |why| format!("Nothing matches. {why}")),
         "" => "What happened, newest first".to_owned(),
         member => format!("What happened to {}, newest first", without_direction_controls(member)),
     };

@@ -51,8 +51,9 @@ impl Admission {
         }
     }
 
-    /// Creates the admission that pages pass first. It has a quarter of the slots, and a queue of the same length.
-    pub(crate) fn for_pages(&self) -> Self {
+    /// Creates an admission that one kind of request passes first. It has a quarter of the slots, and a queue of the
+    /// same length.
+    pub(crate) fn quarter(&self) -> Self {
         let (in_flight, queued) = (self.slot_count as usize / 4, self.queue_max);
         Self::new(&ServerLimits { in_flight, queued, queue_wait: self.wait_max, ..ServerLimits::default() })
     }

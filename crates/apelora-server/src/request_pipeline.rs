@@ -12,9 +12,7 @@ use apelora_store::with_deadline;
 use axum::body::Body;
 use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
-use bytes::Bytes;
 use http::{Extensions, Method, Response, StatusCode, request};
-use http_body_util::Full;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 use tracing::{Instrument, error, info, info_span, warn};
@@ -44,6 +42,10 @@ pub(crate) struct Api {
     pub(crate) login_limit: LoginLimit,
     pub(crate) policy: Policy,
     pub(crate) admission: Admission,
+    /// What lists of nodes and of holds pass first, so that they cannot take all slots.
+    pub(crate) list_admission: Admission,
+    /// The same for reads of the audit trail.
+    pub(crate) audit_admission: Admission,
     pub(crate) metrics: Metrics,
     pub(crate) versions: Versions,
     pub(crate) address: PublicAddress,
@@ -84,11 +86,11 @@ const NO_ROUTE: &str = "none";
 
 /// The middleware that wraps both APIs and the pages of the web UI.
 pub(crate) async fn serve(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response<Body> {
-    api.serve(request, next).await.map(Body::new)
+    api.serve(request, next).await
 }
 
 impl Api {
-    async fn serve(self: Arc<Self>, request: Request, next: Next) -> Response<Full<Bytes>> {
+    async fn serve(self: Arc<Self>, request: Request, next: Next) -> Response<Body> {
         let (mut parts, body) = request.into_parts();
         let extensions = std::mem::take(&mut parts.extensions);
         if let Some(connection) = extensions.get::<ConnectionInfo>() {
@@ -113,8 +115,8 @@ impl Api {
             Ok(request) => Arc::new(request),
             Err(error) => return self.finish(&metadata, &Err(error)),
         };
-        let slot = match self.admission.acquire().await {
-            Ok(slot) => slot,
+        let (share, slot) = match self.admit(&request.request).await {
+            Ok(slots) => slots,
             Err(reason) => return self.finish(&metadata, &Err(self.overloaded(reason))),
         };
         // The request runs in its own task. It completes even if the client disconnects, and a panic ends only this
@@ -124,7 +126,7 @@ impl Api {
             let (api, mut metadata) = (Arc::clone(&self), metadata.clone());
             let started_at = Instant::now();
             async move {
-                let _in_flight = api.metrics.http.track_request();
+                let _in_flight = (api.metrics.http.track_request(), share);
                 metadata.context.version = Some(request.version);
                 let outcome = api.run_with_retries(slot, &mut metadata, &request, &extensions, next);
                 let outcome = if request.request.method.is_safe() {
@@ -150,6 +152,22 @@ impl Api {
                 self.finish(&metadata, &Err(ApiError::internal()))
             }
         }
+    }
+
+    /// Waits for a slot. A read that may be long first waits for a place in the share of its kind.
+    async fn admit(
+        &self,
+        request: &BufferedRequest,
+    ) -> Result<(Option<OwnedSemaphorePermit>, OwnedSemaphorePermit), Rejection> {
+        let share = match request.uri.path().trim_end_matches('/').trim_end_matches(".json") {
+            _ if !request.method.is_safe() => None,
+            "/v1/nodes" | "/v1/nodes/detail" | "/apelora/v1/maintenance" => {
+                Some(self.list_admission.acquire().await?)
+            }
+            "/apelora/v1/audit" => Some(self.audit_admission.acquire().await?),
+            _ => None,
+        };
+        Ok((share, self.admission.acquire().await?))
     }
 
     /// Authenticates the sender of a request.
@@ -261,11 +279,7 @@ impl Api {
     }
 
     /// Builds the response, after logging and counting the request.
-    fn finish(
-        &self,
-        metadata: &RequestMetadata,
-        outcome: &Result<Success, ApiError>,
-    ) -> Response<Full<Bytes>> {
+    fn finish(&self, metadata: &RequestMetadata, outcome: &Result<Success, ApiError>) -> Response<Body> {
         let response = metadata.context.response(outcome);
         let status = response.status();
         let elapsed = metadata.started_at.elapsed();

@@ -2,15 +2,17 @@
 //!
 //! Source: tests/data/ironic/README.md sections 1.1 to 1.3.
 
+use std::sync::{Arc, Mutex, PoisonError};
+
 use apelora_maintenance::json;
 use axum::Extension;
+use axum::body::Body;
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use http::header::{
     ALLOW, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, LINK, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE,
 };
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
-use http_body_util::Full;
 use hyper::ext::ReasonPhrase;
 use serde::Serialize;
 use serde_json::json;
@@ -32,11 +34,13 @@ const MALFORMED: &str =
 /// The response that a handler returns in `Ok`. For failures, see [`ApiError`].
 ///
 /// The status is usually 2xx, but the web UI also uses this type for redirects and error pages.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(crate) struct Success {
     status: StatusCode,
     /// The response body, if any.
     body: Option<Bytes>,
+    /// A body that is too large to keep in memory. It is sent in place of `body`, and taken by the first who asks.
+    streamed: Option<Arc<Mutex<Option<Body>>>>,
     content_type: HeaderValue,
     location: Option<String>,
     /// The URL of the next page, sent in a `Link` header for formats such as CSV that cannot include it.
@@ -54,6 +58,22 @@ impl Success {
     /// Creates a 200 response with the given content type and body.
     pub(crate) fn content(content_type: HeaderValue, body: impl Into<Bytes>) -> Self {
         Self { body: Some(body.into()), content_type, ..Self::empty(StatusCode::OK) }
+    }
+
+    /// Creates a 200 response whose JSON text is written while the client reads it.
+    pub(crate) fn streamed_json(body: Body) -> Self {
+        Self { streamed: Some(Arc::new(Mutex::new(Some(body)))), ..Self::json("") }
+    }
+
+    fn take_streamed(&self) -> Option<Body> {
+        self.streamed.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    /// Reads a streamed body into memory, for [`Self::into_body`].
+    pub(crate) async fn buffered(self) -> Result<Self, ApiError> {
+        let Some(body) = self.take_streamed() else { return Ok(self) };
+        let body = axum::body::to_bytes(body, usize::MAX).await.map_err(|_| ApiError::internal())?;
+        Ok(Self { body: Some(body), ..self })
     }
 
     /// 200 with an HTML page.
@@ -88,7 +108,15 @@ impl Success {
 
     /// 202 or 204 without a body.
     pub(crate) fn empty(status: StatusCode) -> Self {
-        Self { status, body: None, content_type: JSON, location: None, next: None, omit_api_headers: false }
+        Self {
+            status,
+            body: None,
+            streamed: None,
+            content_type: JSON,
+            location: None,
+            next: None,
+            omit_api_headers: false,
+        }
     }
 
     /// The response to OPTIONS.
@@ -149,20 +177,20 @@ pub(crate) struct ResponseContext {
 
 impl ResponseContext {
     /// Renders the outcome of a request.
-    pub(crate) fn response(&self, outcome: &Result<Success, ApiError>) -> Response<Full<Bytes>> {
+    pub(crate) fn response(&self, outcome: &Result<Success, ApiError>) -> Response<Body> {
         match outcome {
             Ok(success) => self.success(success),
             Err(error) => self.error(error),
         }
     }
 
-    fn success(&self, success: &Success) -> Response<Full<Bytes>> {
+    fn success(&self, success: &Success) -> Response<Body> {
         let mut headers = HeaderMap::new();
         if success.body.is_none() {
             headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
         if success.omit_api_headers {
-            return respond(success.status, headers, Bytes::new());
+            return respond(success.status, headers, Body::empty());
         }
         self.add_version_headers(&mut headers, self.version);
         if let Some(location) = success.location.as_deref().and_then(|l| HeaderValue::from_str(l).ok()) {
@@ -172,13 +200,19 @@ impl ResponseContext {
         if let Some(next) = next.and_then(|next| HeaderValue::try_from(next).ok()) {
             headers.insert(LINK, next);
         }
-        let body = success.body.clone().unwrap_or_default();
-        if success.body.is_some() {
-            headers.insert(CONTENT_LENGTH, HeaderValue::from(body.len()));
+        let streamed = success.take_streamed();
+        if let Some(body) = &success.body {
+            if streamed.is_none() {
+                headers.insert(CONTENT_LENGTH, HeaderValue::from(body.len()));
+            }
             headers.insert(CONTENT_TYPE, success.content_type.clone());
         }
         self.add_request_id(&mut headers);
-        respond(success.status, headers, body)
+        respond(
+            success.status,
+            headers,
+            streamed.unwrap_or_else(|| success.body.clone().unwrap_or_default().into()),
+        )
     }
 
     fn error_body(&self, error: &ApiError) -> String {
@@ -211,7 +245,7 @@ impl ResponseContext {
         }
     }
 
-    fn error(&self, error: &ApiError) -> Response<Full<Bytes>> {
+    fn error(&self, error: &ApiError) -> Response<Body> {
         let mut headers = HeaderMap::new();
         match error {
             ApiError::Resource(_) | ApiError::Reserved { .. } => {
@@ -251,7 +285,7 @@ impl ResponseContext {
         headers.insert(CONTENT_TYPE, JSON);
         headers.insert(CONTENT_LENGTH, HeaderValue::from(body.len()));
         self.add_request_id(&mut headers);
-        respond(error.status(), headers, body)
+        respond(error.status(), headers, body.into())
     }
 
     /// Adds the supported version range, and the `negotiated` version if there is one.
@@ -354,8 +388,8 @@ fn version_value(version: Microversion) -> HeaderValue {
     HeaderValue::try_from(version.to_string()).unwrap_or(HeaderValue::from_static("1.1"))
 }
 
-fn respond(status: StatusCode, headers: HeaderMap, body: Bytes) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(body));
+fn respond(status: StatusCode, headers: HeaderMap, body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
     *response.status_mut() = status;
     *response.headers_mut() = headers;
     if status == StatusCode::PAYLOAD_TOO_LARGE {

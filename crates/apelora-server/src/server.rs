@@ -65,8 +65,11 @@ impl Server {
                 warn!(warning, "policy_file");
             }
             let listener = Listener::bind(config.listen, config.tls.as_ref()).await?;
+            let admission = Admission::new(&config.limits);
             let api = Arc::new(Api {
-                admission: Admission::new(&config.limits),
+                list_admission: admission.quarter(),
+                audit_admission: admission.quarter(),
+                admission,
                 metrics: Metrics::new(store.clone()),
                 app: Arc::new(App::new(store, clock_and_ids, config.host.clone(), config.settings.clone())),
                 authenticator,

@@ -139,7 +139,7 @@ fn invalid_url(problem: &str) -> ConnectError {
 pub struct StoreConfig {
     /// The database to open.
     pub url: DatabaseUrl,
-    /// Maximum number of connections to PostgreSQL or MariaDB. SQLite has one writer and four readers instead.
+    /// Maximum number of connections to PostgreSQL or MariaDB. SQLite has one writer and six readers instead.
     pub connections: u32,
     /// How long to wait for a free connection.
     pub acquire_timeout: Duration,

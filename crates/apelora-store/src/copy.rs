@@ -21,7 +21,7 @@ use self::rows::{Reader, Row};
 use self::table::Table;
 use crate::engine::{Conn, DbError, ErrorClass, Pools, Sql, open_for_upgrade};
 use crate::table::change_feed;
-use crate::{CellKind, ConnectError, Engine, Store, StoreConfig, schema};
+use crate::{Cell, CellKind, ConnectError, Engine, Store, StoreConfig, schema};
 
 /// Time limit for each statement.
 const TIMEOUT: Option<Duration> = Some(Duration::from_secs(120));
@@ -372,7 +372,7 @@ async fn insert(mark: &Mark<'_>, table: &Table, rows: &[Row], packet_limit: usiz
         ))
     };
     // MariaDB would close the connection.
-    if let Some(row) = rows.iter().find(|row| rows::text_bytes(row) > packet_limit) {
+    if let Some(row) = rows.iter().find(|row| Cell::text_bytes(row) > packet_limit) {
         return Err(unfit(row, &"it is larger than the server's max_allowed_packet; raise that"));
     }
     let is_about_values = |error: &DbError| {

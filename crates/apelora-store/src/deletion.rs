@@ -149,7 +149,7 @@ async fn trail(conn: &mut Conn, node_uuid: &str) -> Result<Vec<AuditEvent>, DbEr
         limit: TRAIL_MAX,
         ..AuditQuery::default()
     };
-    Ok(audit::list(conn, &query).await?.into_iter().filter_map(to_event).collect())
+    Ok(audit::read_page(conn, &query, None).await?.into_iter().filter_map(to_event).collect())
 }
 
 /// Returns `None` for a row that is not about maintenance.

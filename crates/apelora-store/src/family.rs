@@ -75,7 +75,7 @@ impl Family {
             let batch = parents.split_off(parents.len().saturating_sub(CHUNK_SIZE));
             let mut query = NodeQuery::new(&Store::FAMILY_COLUMNS, u32::MAX);
             query.filters.push(NodeFilter::OneOf(NodeColumn::ParentNode, batch));
-            for child in node::list(conn, &query).await?.unwrap_or_default() {
+            for child in node::list(conn, &query, None, usize::MAX).await?.unwrap_or_default() {
                 parents.extend(self.add(below, child));
             }
         }

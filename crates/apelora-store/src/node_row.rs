@@ -47,6 +47,13 @@ impl Cell {
         text.map_or(Self::Null, |t| Self::Text(t.into()))
     }
 
+    /// Returns the size of the texts in a row.
+    pub(crate) fn text_bytes(row: &[Self]) -> usize {
+        row.iter()
+            .map(|cell| if let Self::Text(text) | Self::Json(text) = cell { text.len() } else { 0 })
+            .sum()
+    }
+
     pub(crate) fn into_text(self) -> Option<String> {
         match self {
             Self::Text(text) | Self::Json(text) => Some(text),

@@ -14,12 +14,13 @@ use futures_util::future::BoxFuture;
 use crate::backfill::UpdatePin;
 use crate::engine::clock::{self, micros};
 use crate::engine::{Conn, DbError, Pools, Sql, open, open_for_upgrade};
+use crate::long_reads::Turns;
 use crate::node_write::{ChangeNode, Decide, InsertNode};
 use crate::optional_columns::AbsentColumns;
 use crate::repair::{self, RepairCounts};
 use crate::retry::{RetryCounters, RetryLimits, RetryableWrite, WriteError, transact};
 use crate::schema::{self, AdoptedTables};
-use crate::table::{audit, audit_by_time, change_feed, fleet_entries, history, node, user, window};
+use crate::table::{audit, audit_by_time, audit_walk, change_feed, fleet_entries, history, node, user, window};
 use crate::{
     AuditQuery, AuditRecord, BackfillProgress, BackfillReport, Cell, CellKind, ChangeError, ChangedNode,
     ConnectError, Contradictions, Engine, EntryCount, EntryQuery, EntryWithNode, HistoryQuery, HistoryRecord,
@@ -39,6 +40,7 @@ pub struct Store {
 #[derive(Debug)]
 struct StoreInner {
     pools: Pools,
+    turns: Turns,
     limits: RetryLimits,
     counters: RetryCounters,
     repair_counts: RepairCounts,
@@ -87,8 +89,9 @@ impl Store {
             let version = server_version(&mut conn).await?;
             drop(conn);
             let last_known = pools.last_known(config.statement_timeout);
-            let store = |pools, last_known| Self {
+            let store = |pools: Pools, last_known| Self {
                 inner: Arc::new(StoreInner {
+                    turns: Turns::new(pools.max_readers(), config.acquire_timeout),
                     pools,
                     limits,
                     counters: RetryCounters::default(),
@@ -235,18 +238,6 @@ impl Store {
         Box::pin(async move { Ok(node::read(&mut self.reader().await?, key, columns).await?) })
     }
 
-    /// Reads a page of nodes.
-    ///
-    /// # Errors
-    /// Returns [`StoreError::UnknownMarker`] if `query.marker` matches no row. Also fails on a database
-    /// error.
-    pub fn nodes<'a>(&'a self, query: &'a NodeQuery) -> BoxFuture<'a, Result<Vec<NodeRow>, StoreError>> {
-        Box::pin(async move {
-            let page = node::list(&mut self.reader().await?, query).await?;
-            page.ok_or_else(|| StoreError::UnknownMarker(query.marker.clone().unwrap_or_default()))
-        })
-    }
-
     /// Returns the query plan for a page of nodes.
     #[doc(hidden)]
     pub fn explain<'a>(&'a self, query: &'a NodeQuery) -> BoxFuture<'a, Result<String, StoreError>> {
@@ -334,7 +325,8 @@ impl Store {
         accept: &'a mut (dyn FnMut(EntryWithNode) -> bool + Send),
     ) -> BoxFuture<'a, Result<(), StoreError>> {
         Box::pin(async move {
-            let mut conn = self.snapshot().await?;
+            let mut conn = self.list_reader().await?;
+            conn.begin_snapshot().await?;
             let done = fleet_entries::offer(&mut conn, query, accept).await;
             conn.rollback().await;
             done?.ok_or_else(|| StoreError::UnknownMarker(query.marker.clone().unwrap_or_default()))
@@ -393,7 +385,7 @@ impl Store {
 
     /// Reads a page of the audit trail.
     pub fn audit<'a>(&'a self, query: &'a AuditQuery) -> BoxFuture<'a, Result<Vec<AuditRecord>, StoreError>> {
-        Box::pin(async move { Ok(audit::list(&mut self.reader().await?, query).await?) })
+        Box::pin(async move { Ok(audit_walk::list(self, query).await?) })
     }
 
     /// Returns the query plan for a page of the audit trail.
@@ -576,6 +568,10 @@ impl Store {
 
     pub(crate) fn pools(&self) -> &Pools {
         &self.inner.pools
+    }
+
+    pub(crate) fn turns(&self) -> &Turns {
+        &self.inner.turns
     }
 
     pub(crate) fn counters(&self) -> &RetryCounters {

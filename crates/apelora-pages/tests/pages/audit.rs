@@ -87,7 +87,8 @@ fn the_life_of_a_window_is_told_in_words() {
             "missed because the node was deleted (CHG-1)",
         ),
     ] {
-        let trail = AuditTrail { audit: vec![window_row(1, action, user, &evidence)], next: None };
+        let trail =
+            AuditTrail { audit: vec![window_row(1, action, user, &evidence)], next: None, warning: None };
         assert_shows(
             &audit(&viewer(), &trail, &AuditFilter::default()),
             &[words, "<dt>Reference</dt>", "<dt>Reason</dt>"],

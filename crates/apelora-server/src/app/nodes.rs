@@ -4,7 +4,8 @@ use apelora_maintenance::{
     LockedNode, NodeFacts, Operation, Outcome, Plan, RefusedRequest, Scope, Stamp, plan,
 };
 use apelora_store::{
-    ChangeError, LockedRow, NodeChange, NodeColumn, NodeFilter, NodeKey, NodePatch, NodeQuery, NodeRow,
+    ChangeError, LockedRow, NodeChange, NodeColumn, NodeFilter, NodeKey, NodePage, NodePatch, NodeQuery,
+    NodeRow,
 };
 
 use super::flag_permission::check_without_flag;
@@ -25,7 +26,7 @@ impl App {
         cx: RequestContext<'_>,
         mut query: NodeQuery,
         project_filter: Option<&str>,
-    ) -> Result<Vec<NodeRow>, ApiError> {
+    ) -> Result<NodePage, ApiError> {
         let visible_nodes =
             authorise::visible_nodes(cx.caller, cx.rule, authorise::NODE_LIST, project_filter)?;
         // Always read owner and lessee, because they determine which fields the caller may see.
@@ -38,7 +39,7 @@ impl App {
             }
             query.filters.push(NodeFilter::project(&project));
         }
-        self.store.nodes(&query).await.map_err(store_error)
+        self.store.node_page(&query).await.map_err(store_error)
     }
 
     /// Creates a node (POST /v1/nodes).

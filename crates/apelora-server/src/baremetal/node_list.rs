@@ -8,8 +8,8 @@ use crate::Microversion;
 use crate::args::{Args, PAGE_MAX};
 use crate::error::ApiError;
 use crate::node::fields::{self, Field};
-use crate::node::render::{self, NodeWriter, Selection};
-use crate::node::state_rules;
+use crate::node::render::Selection;
+use crate::node::{page, state_rules};
 use crate::python_format;
 use crate::response::Success;
 
@@ -33,9 +33,6 @@ static TEXT_FILTERS: &[TextFilter] = &[
     text_filter("owner", NodeColumn::Owner, 50),
     text_filter("lessee", NodeColumn::Lessee, 65),
 ];
-
-/// The most bytes that are reserved for each node of a page before it is written.
-const NODE_SIZE_MAX: usize = 8_192;
 
 const CONDUCTOR_SINCE: Microversion = Microversion::new(49);
 const SHARD_SINCE: Microversion = Microversion::new(82);
@@ -310,37 +307,16 @@ async fn render_page(
     project: Option<&str>,
 ) -> Result<Success, ApiError> {
     let query = NodeQuery { columns: selection.columns(), ..query };
-    let rows = call.app.nodes(call.cx, query, project).await?;
-    let render_context = call.render_context();
-    let writer = NodeWriter::new(selection, &render_context);
-    let mut out = Vec::with_capacity(4_096);
-    out.extend_from_slice(b"{\"nodes\": [");
-    for (i, row) in rows.iter().enumerate() {
-        if i == 1 {
-            // Nodes are of much the same size, so the buffer seldom has to move again.
-            out.reserve(out.len().min(NODE_SIZE_MAX) * rows.len());
-        }
-        if i > 0 {
-            out.extend_from_slice(b", ");
-        }
-        writer.write(&mut out, row);
-    }
-    out.push(b']');
-    // Ironic also adds a link if the last page is full.
-    if let Some(last) = rows.last().filter(|_| rows.len() == arguments.limit as usize) {
-        let marker = last.text(NodeColumn::Uuid).unwrap_or_default();
-        out.extend_from_slice(b", \"next\": ");
-        render::write_text(&mut out, &next_link(call.base, arguments, next, marker));
-    }
-    out.push(b'}');
-    Ok(Success::json(out))
+    let page = call.app.nodes(call.cx, query, project).await?;
+    let (link, limit) = (next_link(call.base, arguments, next), arguments.limit as usize);
+    Ok(page::render(page, selection, &call.render_context(), link, limit))
 }
 
-/// Builds the link to the next page.
+/// Builds the link to the next page, up to the value of its marker.
 ///
 /// The link has the same query parameters as Ironic's, in the same order. It therefore omits some of the
 /// request's filters.
-fn next_link(base: &str, arguments: &ListArguments, next: &NextLink, marker: &str) -> String {
+fn next_link(base: &str, arguments: &ListArguments, next: &NextLink) -> String {
     let mut link = format!(
         "{base}/v1/{}?sort_key={}&sort_dir={}",
         next.path,
@@ -360,7 +336,7 @@ fn next_link(base: &str, arguments: &ListArguments, next: &NextLink, marker: &st
     if let Some(fields) = &next.fields {
         link.push_str(&format!("&fields={fields}"));
     }
-    link.push_str(&format!("&limit={}&marker={marker}", arguments.limit));
+    link.push_str(&format!("&limit={}&marker=", arguments.limit));
     link
 }
 

@@ -192,9 +192,10 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Response, ApiError> {
     let rows = search.page(&call.app).await?;
     let is_full = rows.len() == search.query.limit as usize;
     let next = rows.last().filter(|_| is_full).map(|last| args.next_page_url(&call.base, AUDIT, last.seq));
+    let warning = if rows.is_empty() { search.warning(&call.app).await? } else { None };
     let rows = rows.into_iter();
     Ok(match format {
-        AuditFormat::Json => Json(AuditTrail { audit: rows.collect(), next }).into_response(),
+        AuditFormat::Json => Json(AuditTrail { audit: rows.collect(), next, warning }).into_response(),
         AuditFormat::JsonLines => {
             let mut out = String::new();
             for row in rows {

@@ -1,6 +1,7 @@
-//! Finds the audit rows that match a request, and refuses filters that can match nothing.
+//! Finds the audit rows that match a request, and notices filters that can match nothing.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use apelora_api::AuditRow;
 use apelora_fencing::MemberName;
@@ -18,6 +19,8 @@ const OUTCOMES: [&str; 3] = ["success", "failed", "refused"];
 const TYPO_SIMILARITY: f64 = 0.8;
 /// Maximum number of members that an error lists.
 const MEMBERS_SHOWN: usize = 20;
+/// How long the search for one page may take.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The filters of a request. Type and reference are not columns, but part of the evidence.
 #[derive(Debug, Clone)]
@@ -31,9 +34,18 @@ impl AuditSearch {
     /// Reads one page.
     ///
     /// # Errors
-    /// Returns 400 with a suggestion if a filter can match nothing.
+    /// Returns 400 with a suggestion for an unknown action, outcome or type, and 503 if the search takes too long.
     pub(super) async fn page(&self, app: &App) -> Result<Vec<AuditRow>, ApiError> {
-        self.check_time_range()?;
+        tokio::time::timeout(SEARCH_TIMEOUT, self.find(app)).await.unwrap_or_else(|_| {
+            let text = format!(
+                "The search was ended after {} s. Narrow it down by node or time, or retry when fewer searches run",
+                SEARCH_TIMEOUT.as_secs()
+            );
+            Err(ApiError::unavailable(text, 30))
+        })
+    }
+
+    async fn find(&self, app: &App) -> Result<Vec<AuditRow>, ApiError> {
         let mut rows = Vec::new();
         for search in self.for_each_namesake(app).await? {
             rows.extend(search.read(app).await?);
@@ -111,24 +123,29 @@ impl AuditSearch {
         Ok(wanted.map(search).collect())
     }
 
-    fn check_time_range(&self) -> Result<(), ApiError> {
-        match self.query.from.zip(self.query.until) {
-            Some((from, until)) if until <= from => {
-                let next_day = from.date().next_day().unwrap_or(from.date());
-                Err(ApiError::bad_request(format!(
-                    "No time is at or after from ({}) and before until ({}). Give a later until, such as {next_day} for \
-                     the rest of that day",
-                    format_iso(from),
-                    format_iso(until),
-                )))
-            }
-            _ => Ok(()),
+    /// Says why the page is empty, if a filter is probably mistyped. A former member counts if any row has it.
+    pub(super) async fn warning(&self, app: &App) -> Result<Option<String>, ApiError> {
+        let AuditQuery { from, until, member, .. } = &self.query;
+        if let Some((from, until)) = from.zip(*until).filter(|(from, until)| until <= from) {
+            let next_day = from.date().next_day().unwrap_or(from.date());
+            return Ok(Some(format!(
+                "No time is at or after from ({}) and before until ({}). Give a later until, such as {next_day} for \
+                 the rest of that day",
+                format_iso(from),
+                format_iso(until),
+            )));
         }
+        let Some(typed) = member.as_deref().map(MemberName::from) else { return Ok(None) };
+        if has_rows(app, AuditQuery { member: member.clone(), limit: 1, ..AuditQuery::default() }).await? {
+            return Ok(None);
+        }
+        let names = app.snapshot().await?.member_names();
+        Ok((!names.contains(&typed)).then(|| unknown_member(&typed, &names)))
     }
 
-    /// Refuses names that nothing has. A former member, or an action of another version, counts if any row has it.
+    /// Refuses names that nothing has. An action of another version counts if any row has it.
     async fn check_names(&self, app: &App) -> Result<(), ApiError> {
-        let AuditQuery { member, action, outcome, .. } = &self.query;
+        let AuditQuery { action, outcome, .. } = &self.query;
         let any_row = || AuditQuery { limit: 1, ..AuditQuery::default() };
         if let Some(typed) = action.as_deref().filter(|typed| !AUDIT_ACTIONS.contains(typed))
             && !has_rows(app, AuditQuery { action: action.clone(), ..any_row() }).await?
@@ -141,14 +158,6 @@ impl AuditSearch {
         if let Some(typed) = self.entry_type.as_deref().filter(|typed| entry_types::find(typed).is_none()) {
             let known: Vec<_> = entry_types::TYPES.iter().map(|known| known.name).collect();
             return Err(unknown("type", typed, &known));
-        }
-        if let Some(typed) = member.as_deref().map(MemberName::from)
-            && !has_rows(app, AuditQuery { member: member.clone(), ..any_row() }).await?
-        {
-            let names = app.snapshot().await?.member_names();
-            if !names.contains(&typed) {
-                return Err(unknown_member(&typed, &names));
-            }
         }
         Ok(())
     }
@@ -172,7 +181,7 @@ fn unknown(filter: &str, typed: &str, known: &[&str]) -> ApiError {
     ApiError::bad_request(format!("There is no {filter} '{typed}'. {advice}"))
 }
 
-fn unknown_member(typed: &MemberName, names: &BTreeSet<MemberName>) -> ApiError {
+fn unknown_member(typed: &MemberName, names: &BTreeSet<MemberName>) -> String {
     let shown: Vec<_> = names.iter().take(MEMBERS_SHOWN).map(MemberName::as_str).collect();
     let more = if names.len() > shown.len() { ", …" } else { "" };
     let advice = match similar_name(names, typed) {
@@ -180,7 +189,7 @@ fn unknown_member(typed: &MemberName, names: &BTreeSet<MemberName>) -> ApiError 
         None if names.is_empty() => "No cluster is known; for a node, filter by node".to_owned(),
         None => format!("The members are {}{more}; for a node, filter by node", shown.join(", ")),
     };
-    ApiError::bad_request(format!("There is no member '{typed}'. {advice}"))
+    format!("There is no member '{typed}'. {advice}")
 }
 
 fn to_response(row: AuditRecord) -> AuditRow {

@@ -5,6 +5,7 @@ pub(crate) mod drivers;
 pub(crate) mod field_values;
 pub(crate) mod fields;
 pub(crate) mod jsonpatch;
+pub(crate) mod page;
 pub(crate) mod patch;
 pub(crate) mod render;
 pub(crate) mod secret_mask;

@@ -32,7 +32,7 @@ pub(crate) fn routes(api: &Arc<Api>, open_pages: Arc<OpenPages>, apis: Router, d
     let pages = pages::routes(api, apis, document)
         .layer(from_fn_with_state(Arc::clone(api), request_pipeline::serve))
         .layer(from_fn_with_state(
-            (Arc::clone(api), Arc::new(api.admission.for_pages())),
+            (Arc::clone(api), Arc::new(api.admission.quarter())),
             page_admission::admit,
         ));
     Router::new()

@@ -129,7 +129,10 @@ impl PageRequest {
     async fn send(&self, request: AuthenticatedRequest) -> Result<Success, ApiError> {
         let Ok(response) = self.pages.apis.call(Arc::new(request).into_http(Extensions::new())).await;
         let outcome = request_pipeline::take_outcome(response);
-        let Err(error) = outcome else { return outcome };
+        let error = match outcome {
+            Ok(success) => return success.buffered().await,
+            Err(error) => error,
+        };
         self.pages.app.audit_refusal(&error).await;
         Err(error)
     }

@@ -32,7 +32,11 @@ impl HttpResponse {
         let headers = lines
             .map(|l| l.split_once(": ").unwrap_or((l, "")))
             .map(|(k, v)| (k.to_lowercase(), v.to_owned()));
-        let body = String::from_utf8(bytes[at + 4..].to_vec()).expect("answers are text");
+        let mut body = String::from_utf8(bytes[at + 4..].to_vec()).expect("answers are text");
+        if head.to_lowercase().contains("transfer-encoding: chunked") && body.ends_with("\r\n0\r\n\r\n") {
+            // JSON has no line breaks, so every second line is a chunk.
+            body = body.split("\r\n").skip(1).step_by(2).collect();
+        }
         Some(Self { status: code, reason, headers: headers.collect(), body })
     }
 

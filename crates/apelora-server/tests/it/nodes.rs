@@ -236,3 +236,36 @@ async fn odd_paths_reach_no_node() {
     }
     assert_eq!(lab.get("/v1/nodes/a").await["maintenance"], true);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_heavy_page_is_streamed_and_as_long_as_a_light_one() {
+    for (engine, lab) in engines().await {
+        for number in 0..9 {
+            let info = json!({"notes": "x".repeat(400_000)});
+            let node = json!({"driver": "fake-hardware", "name": format!("n{}", number * 4 % 9), "instance_info": info});
+            lab.call("POST", "/v1/nodes", Some(node)).await.expect(201);
+        }
+        for query in
+            ["limit=8", "limit=10", "limit=7&sort_key=name&sort_dir=desc", "limit=7&sort_key=created_at"]
+        {
+            let light = lab.call("GET", &format!("/v1/nodes?fields=name&{query}"), None).await.expect(200);
+            let heavy = lab.call("GET", &format!("/v1/nodes/detail?{query}"), None).await.expect(200);
+            assert!(
+                light.header("content-length").is_some() && heavy.header("content-length").is_none(),
+                "{engine}"
+            );
+            let outline = |page: &Value| {
+                let names: Vec<_> =
+                    page["nodes"].as_array().unwrap().iter().map(|node| node["name"].clone()).collect();
+                (names, page["next"].as_str().map(|link| link.rsplit('=').next().unwrap().to_owned()))
+            };
+            let page = heavy.json();
+            assert_eq!(outline(&page), outline(&light.json()), "{engine} {query}");
+            assert_eq!(
+                page["nodes"][6]["instance_info"]["notes"].as_str().map(str::len),
+                Some(400_000),
+                "{engine}"
+            );
+        }
+    }
+}

@@ -65,8 +65,9 @@ async fn ten_thousand_rows_are_read_whole_in_both_orders() {
         newest.reverse();
         assert!(newest == oldest, "{engine}");
         for member in ["S3", "nobody"] {
-            let fault = lab.call("GET", &format!("{AUDIT}?member={member}"), None).await.expect(400).fault();
-            assert!(fault.contains(&format!("There is no member '{member}'")), "{engine} {fault}");
+            let page = lab.get(&format!("{AUDIT}?member={member}")).await;
+            let is_named = page["warning"].to_string().contains(&format!("There is no member '{member}'"));
+            assert!(is_named && page["audit"] == serde_json::json!([]), "{engine} {page}");
         }
         // The `next` links keep the filter.
         let some = all(&lab, "?member=s3&outcome=failed&limit=100").await;
@@ -260,12 +261,20 @@ async fn questions_that_cannot_be_asked_are_refused_with_the_argument() {
         ("?action=reboot", "Give one of: cluster.bmc.checked, "),
         ("?outcome=Failed", "Did you mean failed?"),
         ("?type=power-lock", "Did you mean power_lock?"),
+    ] {
+        let fault = lab.call("GET", &format!("{AUDIT}{query}"), None).await.expect(400).fault();
+        assert!(fault.contains(words), "{query}: {fault}");
+    }
+    for (query, words) in [
         ("?member=s1", "There is no member 's1'"),
         ("?from=2026-03-01&until=2026-03-01", "such as 2026-03-02"),
         ("?from=2026-03-01&until=2026-02-01", "Give a later until"),
     ] {
-        let fault = lab.call("GET", &format!("{AUDIT}{query}"), None).await.expect(400).fault();
-        assert!(fault.contains(words), "{query}: {fault}");
+        let page = lab.get(&format!("{AUDIT}{query}")).await;
+        assert!(
+            page["audit"] == serde_json::json!([]) && page["warning"].to_string().contains(words),
+            "{query}: {page}"
+        );
     }
     for query in [
         "?action=cluster.member.fenced",

@@ -142,10 +142,6 @@ fn parameter(engine: Engine, number: usize) -> String {
     if engine == Engine::Postgres { format!("${number}") } else { "?".to_owned() }
 }
 
-pub(super) fn text_bytes(row: &Row) -> usize {
-    row.iter().map(|cell| if let Cell::Text(text) = cell { text.len() } else { 0 }).sum()
-}
-
 pub(super) fn hash(rows: &[Row], digest: &mut DefaultHasher) {
     rows.iter().for_each(|row| row.hash(digest));
 }

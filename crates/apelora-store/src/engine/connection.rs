@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::TryStreamExt as _;
 use futures_util::future::BoxFuture;
 use sqlx::pool::PoolConnection;
 use sqlx::{AssertSqlSafe, Connection, Executor, MySql, Postgres};
@@ -197,20 +198,38 @@ impl Conn {
         statement: impl IntoSql,
         kinds: &'a [CellKind],
     ) -> BoxFuture<'a, Result<Vec<Vec<Cell>>, DbError>> {
-        Box::pin(self.fetch_sql(statement.into_sql(self.engine()), kinds))
+        let sql = statement.into_sql(self.engine());
+        Box::pin(async move { Ok(self.fetch_at_most(sql, kinds, usize::MAX).await?.unwrap_or_default()) })
     }
 
-    async fn fetch_sql(&mut self, sql: Sql, kinds: &[CellKind]) -> Result<Vec<Vec<Cell>>, DbError> {
+    /// Like [`Self::fetch`], but returns `None` as soon as the texts of the rows exceed `max_bytes`.
+    ///
+    /// The connection must then be dropped, because a database server is still sending the rest.
+    pub(crate) async fn fetch_at_most(
+        &mut self,
+        sql: Sql,
+        kinds: &[CellKind],
+        max_bytes: usize,
+    ) -> Result<Option<Vec<Vec<Cell>>>, DbError> {
         let was_idle = self.mark_busy();
         let result = with_timeout(self.timeout, async {
-            with_driver!(&mut self.driver_conn, conn => conn.fetch(sql, kinds).await, driver => {
+            with_driver!(&mut self.driver_conn, conn => conn.fetch(sql, kinds, max_bytes).await, driver => {
                 let query = sqlx::query_with(AssertSqlSafe(sql.text), driver::arguments(sql.values)?);
-                let rows = (&mut **conn).fetch_all(query).await?;
-                rows.iter().map(|row| driver::cells(row, kinds)).collect::<Result<Vec<_>, DbError>>()
+                let (mut rows, mut cells, mut bytes) = ((&mut **conn).fetch(query), Vec::new(), 0);
+                while let Some(row) = rows.try_next().await? {
+                    let row = driver::cells(&row, kinds)?;
+                    bytes += Cell::text_bytes(&row);
+                    if bytes > max_bytes {
+                        return Ok(None);
+                    }
+                    cells.push(row);
+                }
+                Ok(Some(cells))
             })
         })
         .await;
-        self.restore_idle(was_idle, result)
+        let has_unread_rows = matches!(result, Ok(None)) && self.engine() != Engine::Sqlite;
+        self.restore_idle(was_idle && !has_unread_rows, result)
     }
 
     /// Begins a write transaction. On SQLite it takes the file's write lock at once.

@@ -14,7 +14,7 @@ use sqlx::{
 
 use super::connection::DriverConn;
 use super::session::{MySqlServer, SessionSettings};
-use super::sqlite::SqliteDatabase;
+use super::sqlite::{READERS, SqliteDatabase};
 use super::{Commit, Conn, DbError, ErrorClass, WriteWatch};
 use crate::optional_columns::ColumnCache;
 use crate::{ConnectError, Engine, StoreConfig, deadline};
@@ -78,6 +78,15 @@ impl Pools {
             Drivers::Sqlite(_) => Engine::Sqlite,
             Drivers::Postgres(_) => Engine::Postgres,
             Drivers::MariaDb(_) => Engine::MariaDb,
+        }
+    }
+
+    /// Returns how many reads can run at once.
+    pub(crate) fn max_readers(&self) -> u32 {
+        match &self.drivers {
+            Drivers::Sqlite(_) => READERS,
+            Drivers::Postgres(pool) => pool.options().get_max_connections(),
+            Drivers::MariaDb(pool) => pool.options().get_max_connections(),
         }
     }
 

@@ -97,7 +97,11 @@ pub(super) async fn read_nodes(conn: &mut Conn, members: &[NodeLinks<'_>]) -> Re
             let mut query = NodeQuery::new(&COLUMNS, u32::try_from(CHUNK_SIZE).unwrap_or(u32::MAX));
             query.filters.push(NodeFilter::OneOf(column, cells.to_vec()));
             rows.extend(
-                node::list(conn, &query).await?.into_iter().flatten().map(|row| (node::id(&row), row)),
+                node::list(conn, &query, None, usize::MAX)
+                    .await?
+                    .into_iter()
+                    .flatten()
+                    .map(|row| (node::id(&row), row)),
             );
         }
     }

@@ -9,7 +9,7 @@ use sea_query::{Expr, ExprTrait, Query, SelectStatement};
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
-use super::{CHUNK_SIZE, audit_by_time, user};
+use super::{CHUNK_SIZE, user};
 use crate::engine::{Conn, DbError, ErrorClass, after_marker};
 use crate::{AuditQuery, AuditRecord, CellKind, Direction, Engine};
 
@@ -198,16 +198,27 @@ pub(super) fn time_condition(query: &AuditQuery) -> Option<Expr> {
     from.into_iter().chain(until).reduce(ExprTrait::and)
 }
 
+/// Starts a query of the rows after the marker that pass the first filter, in the order of its index.
+pub(super) fn select_candidates(engine: Engine, query: &AuditQuery) -> SelectStatement {
+    let AuditQuery { direction, after, .. } = *query;
+    let mut select = Query::select().from(TABLE).take();
+    if let Some((column, value)) = filters(query).next() {
+        engine.primary_filter(&mut select, column, value, direction);
+    }
+    // Without a bound on `seq`, MySQL 8.4 returns the rows of one indexed value in ascending order.
+    let after =
+        after.or((engine == Engine::MariaDb && direction == Direction::Descending).then_some(i64::MAX));
+    select.and_where_option(after.map(|after| after_marker("seq", direction, after)));
+    engine.order(&mut select, "seq", direction, false);
+    select
+}
+
 /// Builds the query for a page of the audit trail. The page ends at the sequence number `last` at the latest.
 fn select_page(engine: Engine, query: &AuditQuery, last: Option<i64>) -> SelectStatement {
-    let AuditQuery { direction, after, limit, .. } = query;
-    let mut select = Query::select();
-    select.columns(COLUMNS.map(|(name, _)| name)).from(TABLE);
-    let mut filters = filters(query);
-    if let Some((column, value)) = filters.next() {
-        engine.primary_filter(&mut select, column, value, *direction);
-    }
-    for (column, value) in filters {
+    let AuditQuery { direction, limit, .. } = query;
+    let mut select = select_candidates(engine, query);
+    select.columns(COLUMNS.map(|(name, _)| name));
+    for (column, value) in filters(query).skip(1) {
         select.and_where(engine.secondary_filter(column, value));
     }
     select.and_where_option(query.evidence_contains.as_deref().map(|text| engine.contains("evidence", text)));
@@ -215,15 +226,10 @@ fn select_page(engine: Engine, query: &AuditQuery, last: Option<i64>) -> SelectS
     let unindexed =
         |in_range: Expr| -> Expr { Expr::case(in_range, Expr::cust("1")).finally(Expr::cust("0")).into() };
     select.and_where_option(time_condition(query).map(|in_range| unindexed(in_range).ne(Expr::cust("0"))));
-    // Without a bound on `seq`, MySQL 8.4 returns the rows of one indexed value in ascending order.
-    let after =
-        after.or((engine == Engine::MariaDb && *direction == Direction::Descending).then_some(i64::MAX));
-    select.and_where_option(after.map(|after| after_marker("seq", *direction, after)));
     select.and_where_option(last.map(|last| match direction {
         Direction::Ascending => Expr::col("seq").lte(last),
         Direction::Descending => Expr::col("seq").gte(last),
     }));
-    engine.order(&mut select, "seq", *direction, false);
     select.limit(u64::from(*limit)).take()
 }
 
@@ -233,16 +239,8 @@ pub(crate) async fn explain(conn: &mut Conn, query: &AuditQuery) -> Result<Strin
     super::explain(conn, &select).await
 }
 
-/// Reads a page of the audit trail.
-pub(crate) async fn list(conn: &mut Conn, query: &AuditQuery) -> Result<Vec<AuditRecord>, DbError> {
-    match query.from.or(query.until) {
-        Some(_) => audit_by_time::list(conn, query).await,
-        None => read_page(conn, query, None).await,
-    }
-}
-
-/// Reads a page by walking along the sequence numbers, at most up to `last`.
-pub(super) async fn read_page(
+/// Reads a page with one statement, at most up to the sequence number `last`.
+pub(crate) async fn read_page(
     conn: &mut Conn,
     query: &AuditQuery,
     last: Option<i64>,

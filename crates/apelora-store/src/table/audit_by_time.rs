@@ -8,18 +8,23 @@
 use sea_query::{Expr, ExprTrait, Query, SelectStatement};
 
 use super::audit::{self, TABLE};
-use crate::engine::{Conn, DbError, after_marker};
-use crate::{AuditQuery, AuditRecord, CellKind, Direction};
+use super::audit_walk::walk;
+use crate::engine::{Conn, DbError};
+use crate::{AuditQuery, AuditRecord, CellKind, Direction, Store};
 
 /// If a filter such as the node leaves no more rows than this, they are checked one by one.
 const FEW_ROWS: u64 = 1_000;
 
 /// Reads a page of a query that has `from` or `until`.
-pub(super) async fn list(conn: &mut Conn, query: &AuditQuery) -> Result<Vec<AuditRecord>, DbError> {
-    if has_few_candidates(conn, query).await? {
-        return audit::read_page(conn, query, None).await;
+pub(super) async fn list(store: &Store, query: &AuditQuery) -> Result<Vec<AuditRecord>, DbError> {
+    let mut conn = store.reader().await?;
+    if has_few_candidates(&mut conn, query).await? {
+        return audit::read_page(&mut conn, query, None).await;
     }
-    let Some(Estimate { start, first, last }) = estimate(conn, query).await? else { return Ok(Vec::new()) };
+    let Some(Estimate { start, first, last }) = estimate(&mut conn, query).await? else {
+        return Ok(Vec::new());
+    };
+    drop(conn);
     let (mut rows, mut rest) = (Vec::new(), query.clone());
     let from_start = |seq: i64| match query.direction {
         Direction::Ascending => seq.saturating_sub(start),
@@ -28,30 +33,31 @@ pub(super) async fn list(conn: &mut Conn, query: &AuditQuery) -> Result<Vec<Audi
     // If the range is larger than the way to it, walking there is cheaper than reading the range's part of the index.
     let size = from_start(last).saturating_sub(from_start(first));
     if from_start(last) >= 0 && from_start(first) <= size {
-        rows = audit::read_page(conn, query, Some(last)).await?;
+        rows = walk(store, query, Some(last)).await?;
         rest.limit -= u32::try_from(rows.len()).unwrap_or(rest.limit);
         rest.after = Some(last);
     }
-    if rest.limit > 0
-        && let Some((lowest, highest)) = exact_bounds(conn, query).await?
-    {
+    if rest.limit == 0 {
+        return Ok(rows);
+    }
+    let bounds = exact_bounds(&mut *store.list_reader().await?, query).await?;
+    if let Some((lowest, highest)) = bounds {
         let (after, last) = match query.direction {
             Direction::Ascending => (Ord::max(rest.after, Some(lowest - 1)), highest),
             Direction::Descending => (Some(Ord::min(rest.after.unwrap_or(i64::MAX), highest + 1)), lowest),
         };
-        rows.extend(audit::read_page(conn, &AuditQuery { after, ..rest }, Some(last)).await?);
+        rows.extend(walk(store, &AuditQuery { after, ..rest }, Some(last)).await?);
     }
     Ok(rows)
 }
 
 /// Whether the query's most selective filter leaves only a few rows after the marker.
 async fn has_few_candidates(conn: &mut Conn, query: &AuditQuery) -> Result<bool, DbError> {
-    let Some((column, value)) = audit::filters(query).next() else { return Ok(false) };
-    let mut select = Query::select();
-    select.column("seq").from(TABLE).limit(1).offset(FEW_ROWS);
-    conn.engine().primary_filter(&mut select, column, value, query.direction);
-    select.and_where_option(query.after.map(|after| after_marker("seq", query.direction, after)));
-    conn.engine().order(&mut select, "seq", query.direction, false);
+    if audit::filters(query).next().is_none() {
+        return Ok(false);
+    }
+    let select =
+        audit::select_candidates(conn.engine(), query).column("seq").limit(1).offset(FEW_ROWS).take();
     Ok(conn.fetch_ints(TABLE, &select).await?.is_empty())
 }
 

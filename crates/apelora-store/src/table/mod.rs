@@ -2,6 +2,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod audit_by_time;
+pub(crate) mod audit_walk;
 pub(crate) mod change_feed;
 pub(crate) mod entry;
 pub(crate) mod fleet_entries;

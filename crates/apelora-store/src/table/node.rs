@@ -5,7 +5,7 @@ use sea_query::{Cond, Expr, ExprTrait, LockBehavior, LockType, Order, Query, Sel
 use time::PrimitiveDateTime;
 
 use super::paging::{Position, SortKey, ids_by_index, page_ids, paginate};
-use crate::engine::{Conn, DbError, ErrorClass, value};
+use crate::engine::{Conn, DbError, ErrorClass, IntoSql as _, value};
 use crate::node_row::Layout;
 use crate::optional_columns::AbsentColumns;
 use crate::{
@@ -142,6 +142,19 @@ pub(crate) async fn lock_all(
     fetch(conn, &select, NodeColumn::ALL).await
 }
 
+fn select_filtered(
+    engine: Engine,
+    absent: AbsentColumns,
+    columns: &[NodeColumn],
+    filters: &[NodeFilter],
+) -> SelectStatement {
+    let mut select = select(engine, columns, absent);
+    for filter in filters {
+        select.cond_where(condition(engine, absent, filter));
+    }
+    select
+}
+
 /// Builds the query for a page of nodes.
 fn select_page(
     engine: Engine,
@@ -149,13 +162,7 @@ fn select_page(
     query: &NodeQuery,
     after: Option<&Position>,
 ) -> SelectStatement {
-    let filtered = |columns| {
-        let mut select = select(engine, columns, absent);
-        for filter in &query.filters {
-            select.cond_where(condition(engine, absent, filter));
-        }
-        select
-    };
+    let filtered = |columns| select_filtered(engine, absent, columns, &query.filters);
     let (sort, limit) = (sort_key(absent, query), query.limit);
     if sort.column == NodeColumn::Id.name() {
         let mut select = filtered(&query.columns);
@@ -192,22 +199,64 @@ fn sort_key(absent: AbsentColumns, query: &NodeQuery) -> SortKey {
 /// Finds the sort position of the query's pagination marker.
 ///
 /// Returns `Some(None)` if the query has no marker, and `None` if the marker matches no node.
-async fn marker_position(conn: &mut Conn, query: &NodeQuery) -> Result<Option<Option<Position>>, DbError> {
+pub(crate) async fn marker_position(
+    conn: &mut Conn,
+    query: &NodeQuery,
+) -> Result<Option<Option<Position>>, DbError> {
     let Some(uuid) = &query.marker else { return Ok(Some(None)) };
     let sort = query.sort.0;
     let row = read(conn, &NodeKey::Uuid(uuid.clone()), &[NodeColumn::Id, sort]).await?;
     Ok(row.map(|row| Some(Position { id: id(&row), key: row.get(sort).clone() })))
 }
 
-/// Reads a page of nodes. Returns `None` if the pagination marker matches no node.
-pub(crate) async fn list(conn: &mut Conn, query: &NodeQuery) -> Result<Option<Vec<NodeRow>>, DbError> {
-    let Some(after) = marker_position(conn, query).await? else { return Ok(None) };
-    let layout = Layout::new(&query.columns);
-    let columns = if layout.columns().is_empty() { vec![NodeColumn::Id] } else { layout.columns().to_vec() };
-    let query = NodeQuery { columns, ..query.clone() };
-    let absent = AbsentColumns::of(conn).await?;
-    let select = select_page(conn.engine(), absent, &query, after.as_ref());
-    Ok(Some(fetch(conn, &select, &query.columns).await?))
+/// Reads the page after `after`. Returns `None` if its texts exceed `max_bytes`; `conn` must then be dropped.
+pub(crate) async fn list(
+    conn: &mut Conn,
+    query: &NodeQuery,
+    after: Option<&Position>,
+    max_bytes: usize,
+) -> Result<Option<Vec<NodeRow>>, DbError> {
+    let layout = Layout::new(if query.columns.is_empty() { &[NodeColumn::Id] } else { &query.columns });
+    let query = NodeQuery { columns: layout.columns().to_vec(), ..query.clone() };
+    let (engine, absent) = (conn.engine(), AbsentColumns::of(conn).await?);
+    let sql = select_page(engine, absent, &query, after).into_sql(engine);
+    let kinds: Vec<CellKind> = query.columns.iter().map(|column| column.kind()).collect();
+    let rows = conn.fetch_at_most(sql, &kinds, max_bytes).await?;
+    Ok(rows.map(|rows| rows.into_iter().map(|cells| NodeRow::new(layout.clone(), cells)).collect()))
+}
+
+/// Returns the primary key of each node of the page after `after`, with the size of its selected texts.
+pub(crate) async fn sizes(
+    conn: &mut Conn,
+    query: &NodeQuery,
+    after: Option<&Position>,
+) -> Result<Vec<(i64, u64)>, DbError> {
+    let (engine, absent) = (conn.engine(), AbsentColumns::of(conn).await?);
+    let texts =
+        query.columns.iter().filter(|column| matches!(column.kind(), CellKind::Text | CellKind::Json));
+    let names = texts.map(|column| column.name()).filter(|name| !absent.contains(TABLE, name));
+    let quote = engine.quote();
+    let size = names
+        .fold("0".to_owned(), |sum, name| format!("{sum} + COALESCE(octet_length({quote}{name}{quote}), 0)"));
+    let keys = NodeQuery { columns: vec![NodeColumn::Id], ..query.clone() };
+    let select = select_page(engine, absent, &keys, after).expr(Expr::cust(size)).take();
+    let rows = conn.fetch_rows(TABLE, &select, &[CellKind::Int; 2]).await?;
+    rows.map(|mut row| Ok((row.int()?, row.count()?))).collect()
+}
+
+/// Reads those of the nodes `ids` that pass the query's filters, in the order of `ids`.
+pub(crate) async fn list_part(
+    conn: &mut Conn,
+    query: &NodeQuery,
+    ids: &[i64],
+) -> Result<Vec<NodeRow>, DbError> {
+    let layout = Layout::new(&[&query.columns[..], &[NodeColumn::Id]].concat());
+    let (engine, absent) = (conn.engine(), AbsentColumns::of(conn).await?);
+    let mut select = select_filtered(engine, absent, layout.columns(), &query.filters);
+    select.and_where(col(NodeColumn::Id).is_in(ids.iter().copied()));
+    let mut rows = fetch(conn, &select, layout.columns()).await?;
+    rows.sort_by_cached_key(|row| ids.iter().position(|wanted| *wanted == id(row)));
+    Ok(rows)
 }
 
 /// Returns the SQL query plan for one page of nodes. An unknown pagination marker is ignored.

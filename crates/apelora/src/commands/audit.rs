@@ -12,7 +12,7 @@ use crate::cli::{AuditCommand, AuditListArgs, AuditOutputFormat, ClientArgs, Out
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
 use crate::long_list;
-use crate::output::{Format, print_raw, terminal_width};
+use crate::output::{Format, print_message, print_raw, terminal_width};
 use crate::printable::{printable, short_time, whole_seconds};
 use crate::system::{self, single_thread_runtime};
 use crate::table::{Fit, LongTable, Table};
@@ -82,6 +82,7 @@ fn print_rows(
     let mut remaining = limit;
     let fetch = async |cursor: Option<AuditCursor>| {
         let page = client.audit(filter, &cursor.unwrap_or_default(), remaining).await?;
+        warn(page.warning);
         remaining = remaining.map(|remaining| remaining.saturating_sub(saturating_u32(page.rows.len())));
         Ok((page.rows, page.next.filter(|_| remaining != Some(0))))
     };
@@ -116,8 +117,19 @@ fn stream(
         remaining = remaining.map(|remaining| remaining.saturating_sub(count));
         match page.next {
             Some(next) if remaining != Some(0) => cursor = next,
-            _ => return Ok(()),
+            _ => break,
         }
+    }
+    if printed == 0 {
+        // Only JSON has room for a warning.
+        warn(runtime.block_on(client.audit(filter, &cursor, Some(1)))?.warning);
+    }
+    Ok(())
+}
+
+fn warn(warning: Option<String>) {
+    if let Some(warning) = warning {
+        print_message(&format!("warning: {}", printable(&warning)));
     }
 }
 

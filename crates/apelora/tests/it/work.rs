@@ -249,7 +249,8 @@ fn the_audit_trail_of_a_member_has_its_power_locks() {
     assert_eq!(actions(&["--type", "power_lock", "--limit", "2"]), [asserted, released]);
     assert_eq!(actions(&["--action", released]), [released]);
     assert!(actions(&["--action", "cluster.member.fenced"]).is_empty());
-    assert!(site.refused("ben", &["audit", "list", "--member", "S2"]).contains("Did you mean s2?"));
+    let mistyped = site.run("ben", &["audit", "list", "--member", "S2"]);
+    assert!(mistyped.code == 0 && mistyped.err.contains("Did you mean s2?"), "{mistyped:?}");
 }
 
 #[test]

@@ -62,8 +62,9 @@ impl SqliteConn {
         &mut self,
         sql: Sql,
         kinds: &[CellKind],
-    ) -> Result<Vec<Vec<Cell>>, DbError> {
-        self.statement(sql, Fetch(kinds.to_vec())).await
+        max_bytes: usize,
+    ) -> Result<Option<Vec<Vec<Cell>>>, DbError> {
+        self.statement(sql, Fetch { kinds: kinds.to_vec(), max_bytes }).await
     }
 
     async fn statement<A: Action>(&mut self, sql: Sql, action: A) -> Result<A::Output, DbError> {
@@ -71,7 +72,12 @@ impl SqliteConn {
         tokio::task::coop::consume_budget().await;
         match self.session()?.quickly(&sql, &action) {
             Some(result) => result,
-            None => self.on_blocking_thread(move |session| session.patiently(&sql, &action)).await,
+            None => {
+                // Dropped with this future, for example at a timeout.
+                let caller = Arc::new(());
+                let waiting = Arc::downgrade(&caller);
+                self.on_blocking_thread(move |session| session.patiently(&sql, &action, waiting)).await
+            }
         }
     }
 

@@ -26,7 +26,7 @@ use crate::{ConnectError, StoreConfig};
 use pool::Pool;
 use session::Access;
 
-const READERS: u32 = 4;
+pub(super) const READERS: u32 = 6;
 
 /// The connections to an SQLite file.
 #[derive(Debug, Clone)]

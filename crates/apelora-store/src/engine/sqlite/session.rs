@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::path::Path;
+use std::sync::Weak;
 use std::time::{Duration, Instant};
 
 use rusqlite::config::DbConfig;
@@ -45,18 +46,27 @@ impl Action for Execute {
     }
 }
 
-/// Returns the rows, which have columns of these types.
-pub(super) struct Fetch(pub(super) Vec<CellKind>);
+/// Returns the rows, or `None` if their texts exceed `max_bytes`.
+pub(super) struct Fetch {
+    /// The types of the columns.
+    pub(super) kinds: Vec<CellKind>,
+    pub(super) max_bytes: usize,
+}
 
 impl Action for Fetch {
-    type Output = Vec<Vec<Cell>>;
+    type Output = Option<Vec<Vec<Cell>>>;
 
     fn apply(&self, statement: &mut Statement<'_>) -> Result<Self::Output, DbError> {
-        let (mut rows, mut cells) = (statement.raw_query(), Vec::new());
+        let (mut rows, mut cells, mut bytes) = (statement.raw_query(), Vec::new(), 0);
         while let Some(row) = rows.next()? {
-            cells.push(values::cells(row, &self.0)?);
+            let row = values::cells(row, &self.kinds)?;
+            bytes += Cell::text_bytes(&row);
+            if bytes > self.max_bytes {
+                return Ok(None);
+            }
+            cells.push(row);
         }
-        Ok(cells)
+        Ok(Some(cells))
     }
 }
 
@@ -97,13 +107,22 @@ impl Session {
         self.waiting_for_locks(|| Ok(self.conn.execute_batch(text)?))
     }
 
-    /// Runs a statement to its end, and waits for locks.
-    pub(super) fn patiently<A: Action>(&mut self, sql: &Sql, action: &A) -> Result<A::Output, DbError> {
+    /// Runs a statement, and waits for locks. A query ends early if its `caller` is gone.
+    pub(super) fn patiently<A: Action>(
+        &mut self,
+        sql: &Sql,
+        action: &A,
+        caller: Weak<()>,
+    ) -> Result<A::Output, DbError> {
         let started_at = Instant::now();
         let result = self.waiting_for_locks(|| {
             let mut statement = self.conn.prepare_cached(&sql.text)?;
             values::bind(&mut statement, &sql.values)?;
-            action.apply(&mut statement)
+            let is_query = statement.readonly();
+            self.interrupted_if(
+                move || is_query && caller.strong_count() == 0,
+                || action.apply(&mut statement),
+            )
         });
         if started_at.elapsed() < QUICK {
             self.slow.remove(&sql.text);
@@ -145,10 +164,7 @@ impl Session {
             // roll the transaction back.
             return self.in_transaction().then(|| action.apply(&mut statement)).transpose();
         }
-        self.conn.progress_handler(INSTRUCTIONS_PER_CHECK, Some(move || Instant::now() >= until))?;
-        let result = action.apply(&mut statement);
-        self.conn.progress_handler(0, None::<fn() -> bool>)?;
-        match result {
+        match self.interrupted_if(move || Instant::now() >= until, || action.apply(&mut statement)) {
             Err(error) if matches!(error.class, ErrorClass::LockWait | ErrorClass::Timeout) => Ok(None),
             result => result.map(Some),
         }
@@ -174,6 +190,17 @@ impl Session {
 
     pub(super) fn in_transaction(&self) -> bool {
         !self.conn.is_autocommit()
+    }
+
+    fn interrupted_if<T>(
+        &self,
+        must_end: impl FnMut() -> bool + Send + 'static,
+        work: impl FnOnce() -> Result<T, DbError>,
+    ) -> Result<T, DbError> {
+        self.conn.progress_handler(INSTRUCTIONS_PER_CHECK, Some(must_end))?;
+        let result = work();
+        self.conn.progress_handler(0, None::<fn() -> bool>)?;
+        result
     }
 
     fn waiting_for_locks<T>(&self, work: impl FnOnce() -> Result<T, DbError>) -> Result<T, DbError> {

@@ -229,3 +229,15 @@ async fn a_long_query_leaves_the_thread_and_keeps_its_transaction() {
     conn.commit().await.unwrap();
     assert_eq!(stored(&pools).await, [1]);
 }
+
+#[tokio::test]
+async fn a_query_ends_at_its_timeout_and_frees_its_connection() {
+    let (_dir, pools) = database().await;
+    let endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT max(i) FROM n";
+    for _ in 0..=super::READERS {
+        let mut conn = pools.reader(Some(std::time::Duration::from_millis(20))).await.unwrap();
+        conn.fetch(Sql::plain(endless), &[CellKind::Int]).await.unwrap_err();
+    }
+    // This waits for every connection.
+    pools.close().await;
+}
