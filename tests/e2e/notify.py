@@ -141,7 +141,7 @@ def a_failure_in_the_demo(stack: Stack, _work: pathlib.Path) -> None:
         equal(types(webhook)[0], "target.added")
         equal([kind for kind in since_summary(webhook) if kind.startswith("recovery.")], ["recovery.finished"])
     wait(lambda: len(heartbeat.accepted) > 1, "the second heartbeat")
-    assert heartbeat.accepted[1].at - beat.at > 59, "heartbeats come once a minute"
+    assert heartbeat.accepted[1].at - beat.at > 49, "heartbeats come every 50 s"
     for request in everything.accepted:
         print(f"# {request.json['data']['title']} | {request.json['data']['text']!r}")
 
@@ -270,10 +270,45 @@ def mail(stack: Stack, work: pathlib.Path) -> None:
         equal(receiver.mails[0][1]["Subject"][:28], "Apelora: Messages are set up")
 
     notify(server, "add", "mail", f"smtp://ops:SECRET@localhost:{starttls.port}", "--name", "wrong", *to)
-    assert "SMTP 535; check the user and the password" in notify(server, "test", "wrong", code=1)
+    assert "SMTP 535 5.7.8; check the user and the password" in notify(server, "test", "wrong", code=1)
     notify(server, "add", "mail", f"smtp://ops:SECRET@localhost:{relay.port}", "--name", "downgrade", *to)
     assert "STARTTLS" in notify(server, "test", "downgrade", code=1)
     assert_no_secret(server)
+
+
+def a_rejected_and_a_slow_mail(stack: Stack, work: pathlib.Path) -> None:
+    server, relay = start_server(stack, work), MailServer(stack, "none")
+    relay.spam, relay.slow = "lottery", "n-slow"
+    notify(server, "add", "mail", f"smtp+plain://127.0.0.1:{relay.port}", "--to", "a@example.org")
+    relay.wait_for("Messages are set up")
+    hold(server, "n-spam", "lottery")
+    wait(lambda: "SMTP 554 5.7.1;" in server.log(), "the refusal is logged with its enhanced code")
+    hold(server, "n-slow")
+    relay.wait_for("n-slow")
+    wait(lambda: "a message was given up" in server.log(), "the rejected mail is given up")
+    wait(lambda: targets(server)["mail"]["waiting"] == 0, "the outbox is empty")
+    equal([mail["Subject"] for _, mail in relay.mails].count("Apelora: Hold placed on n-slow"), 1)
+    equal(targets(server)["mail"]["failing"], False)
+
+
+def a_call_passes_a_pile(stack: Stack, work: pathlib.Path) -> None:
+    database, webhook = Sqlite(work), Webhook(stack)
+    server = start_server(stack, work, database.url)
+    add_signed(server, "all", webhook)
+    webhook.wait_for("target.added")
+    wait(lambda: targets(server)["all"]["waiting"] == 0, "the delivery is recorded")
+
+    def row(number: int, topic: str, needs_person: bool = False) -> str:
+        content = {"topic": topic, "severity": "info", "needs_person": needs_person, "title": f"No. {number}"}
+        content |= {"members": [], "lines": [], "commands": []}
+        message = json.dumps({"id": f"msg_{number}", "at": 0, "link": None, "content": content})
+        return f"((SELECT id FROM apelora_target), {number - 1000}, {time.time() * 1e6:.0f}, 0, '{message}')"
+
+    rows = [row(0, "verdict.all_clear"), *(row(number, "holds.changed") for number in range(1, 400))]
+    rows.append(row(400, "verdict.changed", needs_person=True))
+    database.write(f"INSERT INTO apelora_outbox (target_id, number, at, failures, message) VALUES {', '.join(rows)}")
+    webhook.wait_for('"No. 2"')
+    equal([message["data"]["title"] for message in messages(webhook)[1:4]], ["No. 400", "No. 1", "No. 2"])
 
 
 def ntfy(stack: Stack, work: pathlib.Path) -> None:
@@ -381,6 +416,8 @@ CASES = {
     "Slack, Discord and Teams over HTTPS, one through a proxy": chats_and_a_proxy,
     "nothing is sent to an unknown certificate": an_unknown_certificate,
     "mail with STARTTLS, with TLS and through a relay": mail,
+    "a rejected mail blocks no other, and a slow one arrives once": a_rejected_and_a_slow_mail,
+    "a call for a person passes a pile, and no older all-clear follows it": a_call_passes_a_pile,
     "a real ntfy server": ntfy,
     "a hold on 200 nodes": a_bulk_hold,
 }

@@ -1,5 +1,6 @@
 """Receivers of messages on loopback: a webhook, a mail server, an ntfy server, and a proxy in front of them."""
 
+import asyncio
 import contextlib
 import dataclasses
 import email
@@ -140,6 +141,8 @@ class MailServer:
     def __init__(self, stack: contextlib.ExitStack, security: str, password: str = "") -> None:
         self.mails: list[tuple[list[str], email.message.EmailMessage]] = []
         self.replies: list[str] = []
+        # A mail with the first text is rejected. One with the second is accepted after longer than a claim lasts.
+        self.spam = self.slow = "\0"
         self.port = free_port()
         self.needs_login = security != "none"
 
@@ -160,7 +163,12 @@ class MailServer:
             return "530 log in first"
         if self.replies:
             return self.replies.pop(0)
-        self.mails.append((envelope.rcpt_tos, email.message_from_bytes(envelope.content, policy=email.policy.default)))
+        mail = email.message_from_bytes(envelope.content, policy=email.policy.default)
+        if self.spam in mail.get_content():
+            return "554 5.7.1 SECRET taken for spam"
+        self.mails.append((envelope.rcpt_tos, mail))
+        if self.slow in mail.get_content():
+            await asyncio.sleep(22)
         return "250 taken"
 
     def wait_for(self, subject: str) -> tuple[list[str], email.message.EmailMessage]:

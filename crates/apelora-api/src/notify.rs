@@ -24,7 +24,7 @@ pub enum TargetKind {
     Teams,
     /// JSON, signed as Standard Webhooks specifies.
     Json,
-    /// A URL that is called once a minute while Apelora works. It gets no messages.
+    /// A URL that is called about once a minute while Apelora works. It gets no messages.
     Heartbeat,
 }
 

@@ -5,13 +5,14 @@ use std::time::Duration;
 use apelora_api::NewTarget;
 use apelora_notify::{Failure, FailureKind, Message};
 use futures_util::future::BoxFuture;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use crate::address::Address;
 use crate::mail::MailServer;
+use crate::smtp;
 use crate::webhook::{Webhook, choose_format};
 
-/// Maximum duration of one attempt, from resolving the name to the end of the answer.
+/// Maximum duration of one attempt over HTTP, from resolving the name to the end of the answer.
 pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Maximum length of an address, a secret or a proxy's URL, in bytes.
@@ -90,6 +91,14 @@ impl Destination {
         &self.host
     }
 
+    /// How long an attempt should be given.
+    pub const fn max_duration(&self) -> Duration {
+        match self.transport {
+            Transport::Http(_) => ATTEMPT_TIMEOUT,
+            Transport::Mail(_) => smtp::MAX_DURATION,
+        }
+    }
+
     /// Makes one attempt. Returns the status of the receiver's answer, such as `HTTP 200`.
     ///
     /// # Errors
@@ -98,9 +107,9 @@ impl Destination {
         Box::pin(async move {
             match &self.transport {
                 Transport::Http(webhook) => webhook.send(attempt).await,
-                Transport::Mail(server) => timeout_at(attempt.deadline, server.send(attempt))
-                    .await
-                    .unwrap_or_else(|_| Err(timed_out())),
+                Transport::Mail(server) => {
+                    within(attempt.deadline.duration_since(Instant::now()), server.send(attempt)).await
+                }
             }
         })
     }
@@ -111,9 +120,16 @@ pub(crate) fn transient(cause: &str) -> Failure {
     Failure { kind: FailureKind::Transient(None), cause: apelora_http::one_line(cause, 400) }
 }
 
-pub(crate) fn timed_out() -> Failure {
-    let cause = format!("no answer within {} s", ATTEMPT_TIMEOUT.as_secs());
-    Failure { kind: FailureKind::Transient(None), cause }
+pub(crate) fn timed_out(after: Duration) -> Failure {
+    transient(&format!("no answer within {:.0} s", after.as_secs_f32()))
+}
+
+/// Awaits `work` for at most `limit`.
+pub(crate) async fn within<T>(
+    limit: Duration,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    timeout(limit, work).await.unwrap_or_else(|_| Err(timed_out(limit)))
 }
 
 impl std::fmt::Debug for Destination {

@@ -7,7 +7,9 @@
 mod address;
 mod destination;
 mod formats;
+mod heartbeat;
 mod mail;
+mod smtp;
 mod text;
 mod webhook;
 

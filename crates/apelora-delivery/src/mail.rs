@@ -1,39 +1,24 @@
 //! Targets that are reached over SMTP.
 
 use apelora_api::NewTarget;
-use apelora_notify::{Failure, FailureKind, Message};
+use apelora_notify::{Failure, Message};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use lettre::address::Envelope;
 use lettre::transport::smtp::authentication::Credentials;
-use lettre::transport::smtp::client::{Tls, TlsParameters};
-use lettre::transport::smtp::extension::ClientId;
-use lettre::transport::smtp::{self, AsyncSmtpTransport};
-use lettre::{AsyncTransport as _, Tokio1Executor};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 
 use crate::address::Address;
 use crate::destination::{Attempt, InvalidTarget, invalid, transient};
+use crate::smtp::{Relay, Security};
 use crate::text::{self, Markup};
 
 const RECIPIENTS_MAX: usize = 20;
 
-/// How the connection to a mail server is protected.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Security {
-    Tls,
-    /// STARTTLS. If the server does not offer it, nothing is sent.
-    StartTls,
-    None,
-}
-
 /// A checked target that is reached over SMTP.
 pub(crate) struct MailServer {
-    host: String,
-    port: u16,
-    security: Security,
-    credentials: Option<Credentials>,
+    relay: Relay,
     from: lettre::Address,
     envelope: Envelope,
 }
@@ -78,38 +63,13 @@ impl MailServer {
         let from =
             target.from.as_deref().map_or_else(|| Ok(first.clone()), mailbox).map_err(invalid("from"))?;
         let envelope = Envelope::new(Some(from.clone()), to).map_err(|_| no_recipient())?;
-        Ok(Self { host, port: port.unwrap_or(default_port), security, credentials, from, envelope })
+        let relay = Relay { host, port: port.unwrap_or(default_port), security, credentials };
+        Ok(Self { relay, from, envelope })
     }
 
     pub(crate) async fn send(&self, attempt: Attempt<'_>) -> Result<String, Failure> {
         let Some(message) = attempt.message else { return Err(transient("there is no message to send")) };
-        let tls = match self.security {
-            Security::None => Tls::None,
-            Security::StartTls => Tls::Required(self.tls_parameters().await?),
-            Security::Tls => Tls::Wrapper(self.tls_parameters().await?),
-        };
-        // This builder is dangerous only in that it has no TLS until it is given some.
-        let mut builder =
-            AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(&self.host).port(self.port).tls(tls);
-        if attempt.host.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.')) {
-            builder = builder.hello_name(ClientId::Domain(attempt.host.to_owned()));
-        }
-        if let Some(credentials) = &self.credentials {
-            builder = builder.credentials(credentials.clone());
-        }
-        let mail = self.compose(message, attempt.now);
-        let transport = builder.build::<Tokio1Executor>();
-        let answer =
-            transport.send_raw(&self.envelope, mail.as_bytes()).await.map_err(|error| judge(&error))?;
-        Ok(format!("SMTP {}", answer.code()))
-    }
-
-    /// Reads the system's root certificates, on a thread that may block.
-    async fn tls_parameters(&self) -> Result<TlsParameters, Failure> {
-        apelora_http::install_crypto_provider();
-        let host = self.host.clone();
-        let loaded = tokio::task::spawn_blocking(move || TlsParameters::new(host)).await;
-        loaded.map_err(|error| transient(&error.to_string()))?.map_err(|error| judge(&error))
+        self.relay.send(attempt.host, &self.envelope, self.compose(message, attempt.now).as_bytes()).await
     }
 
     /// Writes the mail (RFC 5322). Subject and body are encoded, so no text can begin a header.
@@ -154,25 +114,6 @@ fn encode_subject(subject: &str) -> String {
         rest = tail;
     }
     words.join("\r\n ")
-}
-
-/// Classifies an error. The text of a server's reply is left out, because it may quote addresses.
-fn judge(error: &smtp::Error) -> Failure {
-    let Some(code) = error.status().map(u16::from) else {
-        let is_garbled = error.is_response();
-        return transient(&if is_garbled {
-            "no valid SMTP answer; check scheme and port".to_owned()
-        } else {
-            error.to_string()
-        });
-    };
-    let (kind, hint) = match code {
-        ..500 => (FailureKind::Transient(None), ""),
-        530 | 534 | 535 | 538 => (FailureKind::Refused, "; check the user and the password"),
-        552 => (FailureKind::Invalid, "; the mail server does not take this message"),
-        _ => (FailureKind::Refused, "; check sender and recipients, and read the mail server's log"),
-    };
-    Failure { kind, cause: format!("SMTP {code}{hint}") }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use apelora_api::{NewTarget, TargetKind};
 use apelora_http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue, USER_AGENT};
 use apelora_http::{
-    ConnectionLimits, Dial, Endpoint, HttpError, Method, Network, Peer, Request, Trust, Tunnel,
+    Answer, ConnectionLimits, Dial, Endpoint, HttpError, Method, Network, Peer, Request, Trust, Tunnel,
 };
 use apelora_notify::{Failure, FailureKind};
 use base64::Engine as _;
@@ -15,6 +15,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use crate::address::Address;
 use crate::destination::{ATTEMPT_TIMEOUT, Attempt, InvalidTarget, invalid, timed_out, transient};
 use crate::formats::{self, Format};
+use crate::heartbeat;
 
 /// An answer with a larger body yields its status, but not its `Retry-After`. So any error page must fit.
 const LIMITS: ConnectionLimits = ConnectionLimits { connect: ATTEMPT_TIMEOUT, head: 64 << 10, body: 4 << 20 };
@@ -50,15 +51,25 @@ impl Webhook {
     }
 
     pub(crate) async fn send(&self, attempt: Attempt<'_>) -> Result<String, Failure> {
-        let exchange = async {
-            let mut connection = self.peer.connect(attempt.deadline).await?;
-            connection.send(self.request(attempt), attempt.deadline).await
-        };
-        match exchange.await {
-            Ok(answer) => judge(answer.status, answer.retry_after()),
+        let is_heartbeat = matches!(self.format, Format::Heartbeat);
+        let mut method = Method::Post;
+        let mut answer = self.exchange(method, attempt).await;
+        let status = answer.as_ref().map_or_else(HttpError::status, |answer| Some(answer.status));
+        if is_heartbeat && status.is_some_and(heartbeat::wants_get) {
+            method = Method::Get;
+            answer = self.exchange(method, attempt).await;
+        }
+        match answer {
+            Ok(answer) => {
+                let accepted = judge(answer.status, answer.retry_after())?;
+                if is_heartbeat {
+                    heartbeat::check_body(&answer.body, method == Method::Get)?;
+                }
+                Ok(accepted)
+            }
             Err(error) => match (error.status(), error) {
                 (Some(status), _) => judge(status, None),
-                (None, HttpError::Deadline { .. }) => Err(timed_out()),
+                (None, HttpError::Deadline { .. }) => Err(timed_out(ATTEMPT_TIMEOUT)),
                 (None, HttpError::NotSent(cause) | HttpError::MaybeSent { cause, .. }) => {
                     Err(transient(&cause.to_string()))
                 }
@@ -67,10 +78,15 @@ impl Webhook {
         }
     }
 
-    fn request(&self, attempt: Attempt<'_>) -> Request {
+    async fn exchange(&self, method: Method, attempt: Attempt<'_>) -> Result<Answer, HttpError> {
+        let mut connection = self.peer.connect(attempt.deadline).await?;
+        connection.send(self.request(method, attempt), attempt.deadline).await
+    }
+
+    fn request(&self, method: Method, attempt: Attempt<'_>) -> Request {
         let agent = if matches!(self.format, Format::Discord) { DISCORD_AGENT } else { AGENT };
         let mut request =
-            Request::new(Method::Post, &self.path).header(USER_AGENT, HeaderValue::from_static(agent));
+            Request::new(method, &self.path).header(USER_AGENT, HeaderValue::from_static(agent));
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization.clone());
         }
@@ -203,6 +219,41 @@ mod tests {
             runtime.block_on(destination.send(Attempt { message: None, now: 0, host: "h", deadline }));
         assert_eq!(outcome.unwrap_err().kind, FailureKind::Transient(Some(Duration::from_secs(70))));
         receiver.join().unwrap().unwrap();
+    }
+
+    /// Calls a heartbeat service that gives these answers in turn. Returns the methods that it has seen.
+    fn beat(answers: &'static [(u16, &'static str)]) -> (Result<String, FailureKind>, Vec<String>) {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = format!("http://{}/ping", listener.local_addr().unwrap());
+        let service = std::thread::spawn(move || {
+            let answer = |(status, body): &(u16, &str)| {
+                let (mut stream, _) = listener.accept().unwrap();
+                let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+                let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+                write!(stream, "HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+                    .unwrap();
+                head[0].split(' ').next().unwrap().to_owned()
+            };
+            answers.iter().map(answer).collect()
+        });
+        let target = serde_json::json!({"name": "t", "kind": "heartbeat", "address": address});
+        let destination = Destination::new(&serde_json::from_value(target).unwrap()).unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(180);
+        let outcome =
+            runtime.block_on(destination.send(Attempt { message: None, now: 0, host: "h", deadline }));
+        (outcome.map_err(|failure| failure.kind), service.join().unwrap())
+    }
+
+    #[test]
+    fn a_heartbeat_counts_only_if_the_service_knows_it() {
+        let (ok, gone) = (Ok("HTTP 200".to_owned()), Err(FailureKind::Gone));
+        let (post, both) = (vec!["POST".to_owned()], vec!["POST".to_owned(), "GET".to_owned()]);
+        assert_eq!(beat(&[(200, "<p>Thanks")]), (ok.clone(), post.clone()));
+        assert_eq!(beat(&[(200, "OK (not found)")]), (gone.clone(), post));
+        assert_eq!(beat(&[(404, ""), (200, r#"{"ok":true}"#)]), (ok, both.clone()));
+        assert_eq!(beat(&[(404, ""), (404, r#"{"ok":false}"#)]), (gone.clone(), both.clone()));
+        assert_eq!(beat(&[(404, ""), (200, "<!DOCTYPE html>")]), (gone, both));
     }
 
     #[test]

@@ -1,13 +1,15 @@
 //! Decides which messages people get about the cluster, and when.
 //!
 //! [`announce()`] compares the verdict, the holds and the list of targets with the [`Memory`] of what was
-//! last announced. [`after_attempt`] decides when a delivery is tried again. Neither does I/O or reads a clock.
+//! last announced. [`choose`] picks a target's next message, and [`after_attempt`] decides when a delivery is tried
+//! again. None does I/O or reads a clock.
 
 mod announce;
 mod health;
 mod holds;
 mod message;
 mod proofs;
+mod queue;
 mod retry;
 #[cfg(test)]
 mod tests;
@@ -18,5 +20,6 @@ pub use announce::{Announced, Input, Listener, Memory, Outgoing, announce, may_b
 pub use holds::HOLD_BATCH;
 pub use message::{Content, Message, Severity, Topic};
 pub use proofs::{PROOF_BATCH, Proof};
+pub use queue::{Choice, VERDICT_MARKS, Waiting, choose};
 pub use retry::{Failure, FailureKind, HEARTBEAT_INTERVAL, NextStep, OUTBOX_RETENTION, after_attempt};
 pub use windows::{RunningWindow, WINDOW_WARNING};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// How often a heartbeat URL is called.
-pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
+/// The pause between two calls of a heartbeat URL. By default, Uptime Kuma expects one within every 60 s.
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(50);
 /// How long an undelivered message stays in the outbox.
 pub const OUTBOX_RETENTION: Duration = Duration::from_secs(7 * 86_400);
 
@@ -15,7 +15,7 @@ const PAUSES: [u64; 4] = [5, 30, 120, 300];
 const PAUSE_MAX: Duration = Duration::from_secs(3_600);
 /// After this many failures in a row, a target counts as failing.
 const FAILURES_UNTIL_FAILING: u64 = 3;
-/// After this many failures, a message that the target calls invalid makes way for the next.
+/// After this many rejections, a message that the target calls invalid is given up.
 const FAILURES_UNTIL_DROPPED: u64 = 4;
 
 /// Why an attempt failed.
@@ -32,12 +32,19 @@ pub struct Failure {
 pub enum FailureKind {
     /// The target is down, slow or busy. It may have asked for a pause.
     Transient(Option<Duration>),
-    /// The target refuses its caller, for example because of a wrong token.
+    /// The target refuses its caller, for example because of a wrong token, or a filter refuses this message.
     Refused,
     /// The address does not exist. Discord blocks callers that keep trying such an address.
     Gone,
     /// The target calls this message invalid.
     Invalid,
+}
+
+impl FailureKind {
+    /// Whether the cause may lie in the message, so that another one could get through.
+    pub const fn is_rejection(self) -> bool {
+        matches!(self, Self::Refused | Self::Invalid)
+    }
 }
 
 /// What follows from an attempt.
@@ -53,11 +60,15 @@ pub struct NextStep {
 
 /// Decides what follows from an attempt. `failure` is `None` if it succeeded.
 ///
-/// The two counts are the earlier failures: those of the target in a row, and those of this message.
-pub fn after_attempt(failure: Option<FailureKind>, target_failures: u64, message_failures: u64) -> NextStep {
+/// The two counts are the earlier failures of the target in a row, and the earlier rejections of this message.
+pub fn after_attempt(failure: Option<FailureKind>, target_failures: u64, rejections: u64) -> NextStep {
     let Some(kind) = failure else {
         return NextStep { pause: MESSAGE_INTERVAL, keep_message: false, failing: false };
     };
+    if kind.is_rejection() && rejections > 0 && target_failures == 0 {
+        // The target has just accepted another message, so it works, and will never take this one.
+        return NextStep { pause: MESSAGE_INTERVAL, keep_message: false, failing: false };
+    }
     let step = usize::try_from(target_failures).unwrap_or(usize::MAX).min(PAUSES.len() - 1);
     let backoff = Duration::from_secs(PAUSES[step]);
     let pause = match kind {
@@ -68,7 +79,7 @@ pub fn after_attempt(failure: Option<FailureKind>, target_failures: u64, message
     };
     NextStep {
         pause,
-        keep_message: kind != FailureKind::Invalid || message_failures + 1 < FAILURES_UNTIL_DROPPED,
+        keep_message: kind != FailureKind::Invalid || rejections + 1 < FAILURES_UNTIL_DROPPED,
         failing: kind == FailureKind::Refused || target_failures + 1 >= FAILURES_UNTIL_FAILING,
     }
 }
@@ -108,6 +119,13 @@ mod tests {
             steps(FailureKind::Gone)[2..],
             [(120, true, true), (3_600, true, true), (3_600, true, true)]
         );
+    }
+
+    #[test]
+    fn a_message_is_given_up_if_it_is_rejected_before_and_after_another_has_passed() {
+        let next = after_attempt(Some(FailureKind::Refused), 0, 1);
+        assert_eq!((next.keep_message, next.failing), (false, false));
+        assert!(after_attempt(Some(FailureKind::Transient(None)), 0, 1).keep_message);
     }
 
     #[test]

@@ -64,6 +64,7 @@ pub(super) async fn announce(app: &App, link: Option<&str>) -> Result<Status, Ro
                 .filter(|id| to.contains(&id.to_string()))
                 .collect(),
             message: serde_json::to_string(&message).unwrap_or_default(),
+            is_call: message.content.is_call(),
         }
     };
     let messages = announced.messages.into_iter().map(queued).collect();

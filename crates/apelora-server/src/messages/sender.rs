@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use apelora_api::NewTarget;
 use apelora_delivery::{ATTEMPT_TIMEOUT, Attempt, Destination};
-use apelora_notify::{Content, Failure, FailureKind, HEARTBEAT_INTERVAL, Message, Topic, after_attempt};
+use apelora_notify::{
+    Choice, Content, Failure, FailureKind, HEARTBEAT_INTERVAL, Message, Topic, VERDICT_MARKS, Waiting,
+    after_attempt, choose,
+};
 use apelora_store::{AttemptResult, Claim, StoreError, StoredTarget};
 use secrecy::ExposeSecret as _;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tracing::{error, info, warn};
 
 use super::{is_heartbeat, message_id};
@@ -16,6 +19,12 @@ use crate::app::App;
 
 /// How long a target stays claimed. If the sender is killed, another one takes over after this time.
 const CLAIM_DURATION: Duration = ATTEMPT_TIMEOUT.saturating_add(Duration::from_secs(5));
+/// When a claim is renewed. Only an attempt at a mail server lasts that long.
+const RENEW_AFTER: Duration = ATTEMPT_TIMEOUT.saturating_add(Duration::from_secs(1));
+/// After this time, an attempt gives way to a new call for a person.
+const GIVE_WAY_AFTER: Duration = Duration::from_secs(30);
+/// How long a test may take. A client waits a minute.
+const TEST_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Sends the target's messages until none is left or an attempt fails. A heartbeat URL is called once.
 pub(super) async fn deliver(app: Arc<App>, target: StoredTarget) {
@@ -30,30 +39,79 @@ pub(super) async fn deliver(app: Arc<App>, target: StoredTarget) {
     }
 }
 
+/// The message of an attempt.
+struct Next {
+    seq: i64,
+    rejections: u64,
+    /// `None` if it cannot be read.
+    message: Option<Message>,
+    /// The messages that are outdated once it has arrived.
+    outdated: Vec<i64>,
+}
+
+async fn next_message(app: &App, claim: &Claim) -> Result<Option<Next>, StoreError> {
+    let rows = app.store().waiting_messages(claim.target, &VERDICT_MARKS).await?;
+    let mut messages: Vec<Option<Message>> =
+        rows.iter().map(|row| serde_json::from_str(&row.message).ok()).collect();
+    let queue: Vec<_> = std::iter::zip(&rows, &messages)
+        .map(|(row, message)| Waiting {
+            content: message.as_ref().map(|it| &it.content),
+            rejections: row.rejections,
+        })
+        .collect();
+    Ok(choose(&queue, claim.failures > 0).map(|Choice { next, rejections, outdated }| Next {
+        seq: rows[next].seq,
+        rejections,
+        message: messages.swap_remove(next),
+        outdated: outdated.into_iter().map(|at| rows[at].seq).collect(),
+    }))
+}
+
+/// Renews a claim for as long as its attempt may go on. Returns why it must end.
+async fn keep_claim(app: &App, claim: &Claim, began_at: Instant) -> Failure {
+    let mut renewed_at = began_at;
+    let cause = loop {
+        sleep_until(renewed_at + RENEW_AFTER).await;
+        // The attempt must end before the claim does, however long the database takes.
+        let ends_at = std::mem::replace(&mut renewed_at, Instant::now()) + CLAIM_DURATION;
+        match timeout_at(ends_at, app.store().renew_claim(claim, CLAIM_DURATION)).await {
+            Ok(Ok(Some(true))) if began_at.elapsed() >= GIVE_WAY_AFTER => break "a call for a person waits",
+            Ok(Ok(Some(_))) => {}
+            _ => break "the database grants no more time",
+        }
+    };
+    let cause = format!("no answer within {} s, and {cause}", began_at.elapsed().as_secs());
+    Failure { kind: FailureKind::Transient(None), cause }
+}
+
 /// Makes one attempt, if the target is due. Returns the pause before the next message, if that may follow.
 async fn attempt_next(app: &App, target: &StoredTarget) -> Result<Option<Duration>, StoreError> {
-    // The attempt must end before the claim does, however long the database takes to grant it.
-    let deadline = Instant::now() + ATTEMPT_TIMEOUT;
-    let is_heartbeat = is_heartbeat(target);
+    let (began_at, is_heartbeat) = (Instant::now(), is_heartbeat(target));
     let claim = app.store().claim_target(target.id, CLAIM_DURATION, !is_heartbeat).await?;
     let Some(claim) = claim else { return Ok(None) };
-    let Claim { failures, message: waiting, .. } = &claim;
-
-    let message =
-        waiting.as_ref().map(|waiting| serde_json::from_str::<Message>(&waiting.message)).transpose();
-    let outcome = match &message {
-        Ok(message) => send(app, target, message.as_ref(), deadline).await,
-        Err(_) => Err(unreadable(FailureKind::Invalid, "a message")),
+    let waiting = if is_heartbeat { None } else { next_message(app, &claim).await? };
+    let message = waiting.as_ref().and_then(|waiting| waiting.message.as_ref());
+    let outcome = if message.is_none() && !is_heartbeat {
+        Err(unreadable(FailureKind::Invalid, "a message"))
+    } else {
+        tokio::select! {
+            outcome = send(app, target, message, began_at, Duration::MAX) => outcome,
+            failure = keep_claim(app, &claim, began_at) => Err(failure),
+        }
     };
     let kind = outcome.as_ref().err().map(|failure| failure.kind);
-    let next = after_attempt(kind, *failures, waiting.as_ref().map_or(0, |waiting| waiting.failures));
+    let next = after_attempt(kind, claim.failures, waiting.as_ref().map_or(0, |waiting| waiting.rejections));
     let pause = if is_heartbeat { HEARTBEAT_INTERVAL } else { next.pause };
+    let seq = waiting.as_ref().map(|waiting| waiting.seq);
+    let outdated = waiting.as_ref().filter(|_| outcome.is_ok()).map_or(&[][..], |waiting| &waiting.outdated);
 
     let (name, host) = (&target.settings.name, &target.settings.host);
-    let id = message.as_ref().ok().and_then(Option::as_ref).map(|message| message.id.as_str());
+    let id = message.map(|message| message.id.as_str());
     match &outcome {
         Ok(_) if is_heartbeat => {}
-        Ok(answer) => info!(target = name, host, id, answer, "a message was delivered"),
+        Ok(answer) => {
+            info!(target = name, host, id, answer, outdated = outdated.len(), "a message was delivered");
+        }
         Err(Failure { cause, .. }) if next.keep_message || is_heartbeat => {
             warn!(
                 target = name,
@@ -66,8 +124,14 @@ async fn attempt_next(app: &App, target: &StoredTarget) -> Result<Option<Duratio
         }
         Err(Failure { cause, .. }) => error!(target = name, host, id, cause, "a message was given up"),
     }
-    let error = outcome.err().map(|failure| failure.cause);
-    let result = AttemptResult { error, failing: next.failing, keep_message: next.keep_message, pause };
+    let result = AttemptResult {
+        error: outcome.err().map(|failure| failure.cause),
+        failing: next.failing,
+        finished: outdated.iter().copied().chain(seq.filter(|_| !next.keep_message)).collect(),
+        rejected: seq.filter(|_| kind.is_some_and(FailureKind::is_rejection)),
+        pause,
+        is_pause_asked: matches!(kind, Some(FailureKind::Transient(Some(_)))),
+    };
     app.store().record_attempt(&claim, &result).await?;
     Ok((kind.is_none() && !is_heartbeat).then_some(pause))
 }
@@ -78,7 +142,7 @@ pub(crate) async fn send_test(app: &App, target: &StoredTarget, user: &str) -> R
         format!("This is a test of the target {} by {user}, sent from {}.", target.settings.name, app.host());
     let content = Content::new(Topic::Test, "Test", [line]);
     let message = Message { id: message_id(app), at: unix_time(app), link: None, content };
-    let answer = send(app, target, Some(&message), Instant::now() + ATTEMPT_TIMEOUT).await?;
+    let answer = send(app, target, Some(&message), Instant::now(), TEST_TIMEOUT).await?;
     // The request's deadline for the database may have passed. It does not apply to another task.
     let (store, id) = (app.store().clone(), target.id);
     if let Ok(Err(error)) = tokio::spawn(async move { store.record_target_works(id).await }).await {
@@ -91,11 +155,13 @@ async fn send(
     app: &App,
     target: &StoredTarget,
     message: Option<&Message>,
-    deadline: Instant,
+    began_at: Instant,
+    max_duration: Duration,
 ) -> Result<String, Failure> {
     let settings = serde_json::from_str::<NewTarget>(target.settings.secrets.expose_secret()).ok();
     let destination = settings.and_then(|settings| Destination::new(&settings).ok());
     let destination = destination.ok_or_else(|| unreadable(FailureKind::Refused, "the target"))?;
+    let deadline = began_at + destination.max_duration().min(max_duration);
     destination.send(Attempt { message, now: unix_time(app), host: app.host(), deadline }).await
 }
 

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use sea_query::{Expr, ExprTrait, Query};
 use uuid::Uuid;
 
-use super::{OUTBOX, StoredHoldEvent, hold_events};
+use super::{OUTBOX, StoredHoldEvent, TARGETS, hold_events};
 use crate::engine::{Conn, DbError, DbTime};
 use crate::retry::{Abort, RetryableWrite};
 use crate::{CellKind, Store, StoreError};
@@ -49,6 +49,8 @@ pub struct QueuedMessage {
     pub targets: Vec<Uuid>,
     /// The message, as JSON.
     pub message: String,
+    /// Whether it calls a person. That ends the targets' pauses, unless they have asked for them.
+    pub is_call: bool,
 }
 
 impl Store {
@@ -116,7 +118,7 @@ impl RetryableWrite for Announce<'_> {
             return Ok(false);
         }
         let Announcement { version, hold_events, messages, .. } = self.announcement;
-        for (number, QueuedMessage { targets, message }) in (*version..).zip(messages) {
+        for (number, QueuedMessage { targets, message, is_call }) in (*version..).zip(messages) {
             for target in targets {
                 let mut insert = Query::insert();
                 insert.into_table(OUTBOX).columns(["target_id", "number", "at", "failures", "message"]);
@@ -125,6 +127,13 @@ impl RetryableWrite for Announce<'_> {
                     [target.to_string().into(), number.into(), at, 0_i64.into(), message.as_str().into()];
                 insert.values(row).map_err(DbError::from)?;
                 tx.execute(&insert).await?;
+            }
+            if *is_call {
+                let is_called = Expr::col("id").is_in(targets.iter().map(Uuid::to_string));
+                tx.execute(
+                    &Query::update().table(TARGETS).value("has_new_call", true).and_where(is_called).take(),
+                )
+                .await?;
             }
         }
         hold_events::delete(tx, hold_events).await?;

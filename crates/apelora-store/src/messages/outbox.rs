@@ -1,23 +1,30 @@
 //! Delivery from the outbox, table `apelora_outbox`.
 //!
 //! A server claims a target for one attempt. No other server sends to that target until the result is stored
-//! or the claim has expired, so each target gets its messages in order.
+//! or the claim has expired.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use sea_query::{Expr, ExprTrait, Order, Query, SimpleExpr};
+use sea_query::{Cond, Expr, ExprTrait, Func, Order, Query, SelectStatement, SimpleExpr};
 use uuid::Uuid;
 
 use super::{OUTBOX, TARGETS};
 use crate::engine::clock::micros;
 use crate::engine::{Conn, DbError};
 use crate::retry::{Abort, RetryableWrite};
+use crate::table::CHUNK_SIZE;
 use crate::{CellKind, Engine, Store, StoreError};
 
-/// No pause is this long. A longer one shows that the database's clock was set back.
-const PAUSE_MAX: Duration = Duration::from_secs(3_660);
+/// No pause is longer. It stands in for a length that an older program has not stored.
+const PAUSE_MAX: Duration = Duration::from_secs(3_600);
+/// No claim is longer.
+const CLAIM_MAX: Duration = Duration::from_secs(30);
+/// By how much the clocks of a database's hosts may differ before that counts as a step.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
+/// How many of a target's oldest messages a sender chooses from.
+const OLDEST: u64 = 100;
 
 /// The right to make one attempt at a target.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,16 +36,15 @@ pub struct Claim {
     delivered_at: Option<i64>,
     /// How many attempts at this target have failed in a row.
     pub failures: u64,
-    /// The target's oldest message. `None` if none waits.
-    pub message: Option<WaitingMessage>,
 }
 
 /// A message in the outbox.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WaitingMessage {
-    seq: i64,
-    /// How many attempts to send it have failed.
-    pub failures: u64,
+    /// Its primary key.
+    pub seq: i64,
+    /// How often the target has rejected it.
+    pub rejections: u64,
     /// The message, as JSON.
     pub message: String,
 }
@@ -50,14 +56,18 @@ pub struct AttemptResult {
     pub error: Option<String>,
     /// Whether the target now counts as failing.
     pub failing: bool,
-    /// Whether the message stays in the outbox.
-    pub keep_message: bool,
+    /// The messages that leave the outbox.
+    pub finished: Vec<i64>,
+    /// The message that the target has rejected.
+    pub rejected: Option<i64>,
     /// The time until the next attempt, at most an hour.
     pub pause: Duration,
+    /// Whether the target has asked for a pause.
+    pub is_pause_asked: bool,
 }
 
 impl Store {
-    /// Claims a target for `duration`.
+    /// Claims a target for `duration`, which is at most 30 s.
     ///
     /// Returns `None` if the target is not due or is gone, or if it `needs_message` and none waits.
     pub fn claim_target(
@@ -66,10 +76,49 @@ impl Store {
         duration: Duration,
         needs_message: bool,
     ) -> BoxFuture<'_, Result<Option<Claim>, StoreError>> {
+        debug_assert!(duration <= CLAIM_MAX, "a longer claim would be taken for a step of the clock");
         Box::pin(async move {
             let mut write =
                 ClaimTarget { target, duration, needs_message, clock_offset: self.clock_offset() };
             Ok(self.transact(&mut write).await?)
+        })
+    }
+
+    /// Lets a claim last for `duration` from now. Returns whether a new call for a person waits, or `None` if another
+    /// server has taken over.
+    pub fn renew_claim<'a>(
+        &'a self,
+        claim: &'a Claim,
+        duration: Duration,
+    ) -> BoxFuture<'a, Result<Option<bool>, StoreError>> {
+        Box::pin(async move {
+            Ok(self.transact(&mut RenewClaim { claim, duration, clock_offset: self.clock_offset() }).await?)
+        })
+    }
+
+    /// Reads a target's oldest messages, and all that contain one of `marks`. They are sorted by age.
+    pub fn waiting_messages<'a>(
+        &'a self,
+        target: Uuid,
+        marks: &'a [&'a str],
+    ) -> BoxFuture<'a, Result<Vec<WaitingMessage>, StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.reader().await?;
+            let last_old = conn
+                .fetch_ints(OUTBOX, &*select_queue(target).column("number").limit(1).offset(OLDEST))
+                .await?;
+            let is_old =
+                Cond::any().add(Expr::col("number").lt(last_old.first().copied().unwrap_or(i64::MAX)));
+            let is_wanted =
+                marks.iter().fold(is_old, |any, mark| any.add(conn.engine().contains("message", mark)));
+            let select =
+                select_queue(target).columns(["seq", "failures", "message"]).cond_where(is_wanted).take();
+            let rows =
+                conn.fetch_rows(OUTBOX, &select, &[CellKind::Int, CellKind::Int, CellKind::Text]).await?;
+            let messages = rows.map(|mut row| {
+                Ok(WaitingMessage { seq: row.int()?, rejections: row.count()?, message: row.text()? })
+            });
+            Ok(messages.collect::<Result<_, DbError>>()?)
         })
     }
 
@@ -90,7 +139,25 @@ impl Store {
 /// The condition that an attempt at a target may begin.
 pub(super) fn is_due(engine: Engine, clock_offset: i64) -> SimpleExpr {
     let now = || engine.now(clock_offset);
-    Expr::col("due_at").lte(now()).or(Expr::col("due_at").gt(now().add(micros(PAUSE_MAX))))
+    let is_set = |column: &'static str| Expr::col(column).is(Expr::custom_keyword("TRUE"));
+    let pause = Func::coalesce([Expr::col("pause"), micros(PAUSE_MAX).into()]);
+    let length: Expr = Expr::case(is_set("claimed"), micros(CLAIM_MAX)).finally(pause).into();
+    let is_clock_set_back = Expr::col("due_at").gt(now().add(length).add(micros(CLOCK_TOLERANCE)));
+    let is_called = is_set("has_new_call").and(is_set("claimed").or(is_set("is_pause_asked")).not());
+    Expr::col("due_at").lte(now()).or(is_clock_set_back).or(is_called)
+}
+
+/// Starts a query of a target's messages, oldest first.
+fn select_queue(target: Uuid) -> SelectStatement {
+    let is_target = Expr::col("target_id").eq(target.to_string());
+    Query::select().from(OUTBOX).and_where(is_target).order_by("number", Order::Asc).take()
+}
+
+impl Claim {
+    /// The condition that no other claim has followed this one.
+    fn is_current(&self) -> SimpleExpr {
+        Expr::col("id").eq(self.target.to_string()).and(Expr::col("turn").eq(self.turn))
+    }
 }
 
 struct ClaimTarget {
@@ -120,8 +187,8 @@ impl RetryableWrite for ClaimTarget {
         if !is_due {
             return Ok(None);
         }
-        let message = oldest_message(tx, self.target).await?;
-        if self.needs_message && message.is_none() {
+        let oldest = select_queue(self.target).column("seq").limit(1).take();
+        if self.needs_message && tx.fetch_ints(OUTBOX, &oldest).await?.is_empty() {
             return Ok(None);
         }
         let is_target = || Expr::col("id").eq(self.target.to_string());
@@ -130,6 +197,7 @@ impl RetryableWrite for ClaimTarget {
             .table(TARGETS)
             .value("due_at", until)
             .value("claimed", true)
+            .value("has_new_call", false)
             .and_where(is_target())
             .take();
         tx.execute(&update).await?;
@@ -138,21 +206,33 @@ impl RetryableWrite for ClaimTarget {
         let mut rows = tx.fetch_rows(TARGETS, &select, &[CellKind::Int; 3]).await?;
         let Some(mut row) = rows.next() else { return Ok(None) };
         let (turn, delivered_at, failures) = (row.int()?, row.opt_int(), row.count()?);
-        Ok(Some(Claim { target: self.target, turn, delivered_at, failures, message }))
+        Ok(Some(Claim { target: self.target, turn, delivered_at, failures }))
     }
 }
 
-async fn oldest_message(conn: &mut Conn, target: Uuid) -> Result<Option<WaitingMessage>, DbError> {
-    let select = Query::select()
-        .columns(["seq", "failures", "message"])
-        .from(OUTBOX)
-        .and_where(Expr::col("target_id").eq(target.to_string()))
-        .order_by("number", Order::Asc)
-        .limit(1)
-        .take();
-    let kinds = [CellKind::Int, CellKind::Int, CellKind::Text];
-    let Some(mut row) = conn.fetch_rows(OUTBOX, &select, &kinds).await?.next() else { return Ok(None) };
-    Ok(Some(WaitingMessage { seq: row.int()?, failures: row.count()?, message: row.text()? }))
+struct RenewClaim<'a> {
+    claim: &'a Claim,
+    duration: Duration,
+    clock_offset: i64,
+}
+
+impl RetryableWrite for RenewClaim<'_> {
+    type Locked = ();
+    type Output = Option<bool>;
+    type Refusal = Infallible;
+
+    async fn lock(&mut self, tx: &mut Conn) -> Result<(), DbError> {
+        let until = tx.engine().now(self.clock_offset).add(micros(self.duration));
+        let update =
+            Query::update().table(TARGETS).value("due_at", until).and_where(self.claim.is_current()).take();
+        tx.execute(&update).await.map(drop)
+    }
+
+    async fn write(&mut self, tx: &mut Conn, (): ()) -> Result<Option<bool>, Abort<Infallible>> {
+        let select =
+            Query::select().column("has_new_call").from(TARGETS).and_where(self.claim.is_current()).take();
+        Ok(tx.fetch_rows(TARGETS, &select, &[CellKind::Bool]).await?.next().map(|mut row| row.bool()))
+    }
 }
 
 struct RecordAttempt<'a> {
@@ -168,16 +248,17 @@ impl RetryableWrite for RecordAttempt<'_> {
     type Refusal = Infallible;
 
     async fn lock(&mut self, tx: &mut Conn) -> Result<bool, DbError> {
-        let AttemptResult { error, failing, pause, .. } = self.result;
+        let AttemptResult { error, failing, pause, is_pause_asked, .. } = self.result;
         let (engine, clock_offset) = (tx.engine(), self.clock_offset);
         let end_claim = |pause: Duration| {
             Query::update()
                 .table(TARGETS)
                 .value("turn", self.claim.turn + 1)
                 .value("due_at", engine.now(clock_offset).add(micros(pause)))
+                .value("pause", micros(pause))
+                .value("is_pause_asked", *is_pause_asked)
                 .value("claimed", false)
-                .and_where(Expr::col("id").eq(self.claim.target.to_string()))
-                .and_where(Expr::col("turn").eq(self.claim.turn))
+                .and_where(self.claim.is_current())
                 .take()
         };
         let is_untested = match self.claim.delivered_at {
@@ -198,13 +279,12 @@ impl RetryableWrite for RecordAttempt<'_> {
     }
 
     async fn write(&mut self, tx: &mut Conn, counts: bool) -> Result<(), Abort<Infallible>> {
-        let Some(message) = &self.claim.message else { return Ok(()) };
-        let is_message = Expr::col("seq").eq(message.seq);
-        if !self.result.keep_message {
-            let delete = Query::delete().from_table(OUTBOX).and_where(is_message).take();
-            tx.execute(&delete).await?;
-        } else if counts {
-            let failures = Expr::col("failures").add(1);
+        for finished in self.result.finished.chunks(CHUNK_SIZE) {
+            let is_finished = Expr::col("seq").is_in(finished.iter().copied());
+            tx.execute(&Query::delete().from_table(OUTBOX).and_where(is_finished).take()).await?;
+        }
+        if let Some(seq) = self.result.rejected.filter(|_| counts) {
+            let (is_message, failures) = (Expr::col("seq").eq(seq), Expr::col("failures").add(1));
             let update =
                 Query::update().table(OUTBOX).value("failures", failures).and_where(is_message).take();
             tx.execute(&update).await?;

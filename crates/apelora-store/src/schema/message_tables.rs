@@ -3,7 +3,7 @@
 //! Times are microseconds since 1970 on the database's clock ([`crate::engine::DbTime`]).
 
 use super::fencing_tables::{SEQ, insert_if_empty, table};
-use super::table_sql::{ColumnDef, TableDef, create_tables};
+use super::table_sql::{ColumnDef, TableDef, add_column, create_tables};
 use crate::Engine;
 use crate::node_column::SqlType::{BigInt, Bool, LongText, Text, Varchar};
 
@@ -12,6 +12,21 @@ pub(super) fn create(engine: Engine) -> Vec<String> {
     let mut statements = create_tables(engine, &[target(), outbox(), hold_event(), announcer()]);
     statements.push(insert_if_empty("apelora_announcer", "id, version, memory", "1, 0, ''"));
     statements
+}
+
+/// Returns the statements of migration 18.
+pub(super) fn add_pauses(engine: Engine) -> Vec<String> {
+    let columns = [
+        // The length of the pause that ends at `due_at`. If more than that is left, the clock was set back.
+        ColumnDef::nullable("pause", BigInt),
+        // Whether the target has asked for that pause.
+        ColumnDef::nullable("is_pause_asked", Bool),
+        // Whether a call for a person was queued after the latest attempt began.
+        ColumnDef::nullable("has_new_call", Bool),
+    ];
+    let added = columns.iter().map(|column| add_column(engine, "apelora_target", column));
+    // From here on, this column counts only rejections.
+    added.chain(["UPDATE apelora_outbox SET failures = 0".to_owned()]).collect()
 }
 
 fn target() -> TableDef {

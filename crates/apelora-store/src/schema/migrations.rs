@@ -154,6 +154,12 @@ pub(super) const MIGRATIONS: &[Migration] = &[
         statements: sharing_tables::create,
     },
     Migration { version: 17, name: "the names of users", usable_from: 14, statements: user_table::create },
+    Migration {
+        version: 18,
+        name: "the pauses of targets, and the calls that end them",
+        usable_from: 14,
+        statements: message_tables::add_pauses,
+    },
 ];
 
 /// The first schema version with the table `node_maintenance`. The migrations before it create Ironic's tables.
@@ -248,6 +254,7 @@ mod tests {
             "6e1ca15c9d0f",
             "8cf586c3ffe3",
             "6f26800261da",
+            "8a23ed1d8c4d",
         ];
         let present: Vec<_> =
             MIGRATIONS.iter().map(|migration| migration.checksum()[..12].to_owned()).collect();

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use apelora_maintenance::{HoldChange, Operation};
-use apelora_store::{Announcement, AttemptResult, Claim, QueuedMessage, Store, StoredTarget, TargetSettings};
+use apelora_store::{
+    Announcement, AttemptResult, Claim, QueuedMessage, Store, StoredTarget, TargetSettings, WaitingMessage,
+};
 use futures_util::future::join_all;
 
 use crate::lab::{add, make_node, on_every_engine, operate, stamp, system};
 
-/// Longer than any test runs, so that only a shifted clock ends a claim or a pause.
+/// Longer than any test runs, so that only a shifted clock ends a pause.
 const LONG: Duration = Duration::from_secs(1_800);
 
 fn settings(name: &str, everything: bool) -> TargetSettings {
@@ -29,7 +31,11 @@ async fn target(store: &Store, name: &str) -> StoredTarget {
 async fn announcement(store: &Store, to: &[&StoredTarget], messages: &[&str]) -> Announcement {
     let state = store.announcer_state(100).await.unwrap();
     let targets: Vec<_> = to.iter().map(|target| target.id).collect();
-    let queued = |message: &&str| QueuedMessage { targets: targets.clone(), message: (*message).to_owned() };
+    let queued = |message: &&str| QueuedMessage {
+        targets: targets.clone(),
+        message: (*message).to_owned(),
+        is_call: *message == "call",
+    };
     Announcement {
         version: state.version,
         memory: messages.concat(),
@@ -43,18 +49,24 @@ async fn queue(store: &Store, to: &[&StoredTarget], messages: &[&str]) {
 }
 
 async fn claim(store: &Store, target: &StoredTarget) -> Option<Claim> {
-    store.claim_target(target.id, LONG, true).await.unwrap()
+    store.claim_target(target.id, Duration::from_secs(30), true).await.unwrap()
 }
 
-fn text(claim: &Claim) -> &str {
-    &claim.message.as_ref().unwrap().message
+async fn oldest(store: &Store, target: &StoredTarget) -> WaitingMessage {
+    store.waiting_messages(target.id, &[]).await.unwrap().remove(0)
 }
 
-const DELIVERED: AttemptResult =
-    AttemptResult { error: None, failing: false, keep_message: false, pause: Duration::ZERO };
+const DELIVERED: AttemptResult = AttemptResult {
+    error: None,
+    failing: false,
+    finished: Vec::new(),
+    rejected: None,
+    pause: Duration::ZERO,
+    is_pause_asked: false,
+};
 
 fn failed() -> AttemptResult {
-    AttemptResult { error: Some("HTTP 503".to_owned()), failing: true, keep_message: true, pause: LONG }
+    AttemptResult { error: Some("HTTP 503".to_owned()), failing: true, pause: LONG, ..DELIVERED }
 }
 
 #[tokio::test]
@@ -70,9 +82,13 @@ async fn of_several_servers_one_queues_and_one_sends() {
         for expected in ["first 🔥", "second", "third"] {
             let claims: Vec<_> =
                 join_all((0..5).map(|_| claim(&store, &a))).await.into_iter().flatten().collect();
-            assert_eq!(claims.iter().map(text).collect::<Vec<_>>(), [expected]);
+            let next = oldest(&store, &a).await;
+            assert_eq!((claims.len(), next.message.as_str()), (1, expected));
             assert!(!target(&store, "a").await.is_due && target(&store, "b").await.is_due);
-            store.record_attempt(&claims[0], &DELIVERED).await.unwrap();
+            store
+                .record_attempt(&claims[0], &AttemptResult { finished: vec![next.seq], ..DELIVERED })
+                .await
+                .unwrap();
         }
         assert_eq!(claim(&store, &a).await, None);
         let (a, b) = (target(&store, "a").await, target(&store, "b").await);
@@ -90,7 +106,8 @@ async fn an_expired_claim_is_taken_over_and_its_late_failure_is_ignored() {
         let old = claim(&store, &a).await.unwrap();
         store.shift_clock(LONG);
         let new = claim(&store, &a).await.unwrap();
-        assert_eq!(text(&new), "first");
+        assert_eq!(store.renew_claim(&old, Duration::ZERO).await.unwrap(), None);
+        assert_eq!(store.renew_claim(&new, Duration::from_secs(30)).await.unwrap(), Some(false));
         store.record_attempt(&old, &AttemptResult { pause: Duration::ZERO, ..failed() }).await.unwrap();
         let now = target(&store, "a").await;
         assert_eq!((now.is_due, now.error, now.waiting), (false, None, 1));
@@ -104,13 +121,14 @@ async fn a_good_test_ends_a_pause_but_not_a_claim() {
         let store = lab.store().await;
         let a = add_target(&store, "a", true).await;
         queue(&store, &[&a], &["first"]).await;
-        store.record_attempt(&claim(&store, &a).await.unwrap(), &failed()).await.unwrap();
+        let rejected = AttemptResult { rejected: Some(oldest(&store, &a).await.seq), ..failed() };
+        store.record_attempt(&claim(&store, &a).await.unwrap(), &rejected).await.unwrap();
         let now = target(&store, "a").await;
         assert_eq!((now.is_due, now.failing, now.error.as_deref()), (false, true, Some("HTTP 503")));
 
         store.shift_clock(LONG);
         let again = claim(&store, &a).await.unwrap();
-        assert_eq!((again.failures, again.message.as_ref().unwrap().failures), (1, 1));
+        assert_eq!((again.failures, oldest(&store, &a).await.rejections), (1, 1));
         store.record_target_works(a.id).await.unwrap();
         assert!(!target(&store, "a").await.is_due);
         store.record_attempt(&again, &failed()).await.unwrap();
@@ -186,6 +204,61 @@ async fn a_removed_target_takes_its_messages_along_and_no_secret_is_audited() {
         let actions: Vec<_> = rows.iter().map(|row| row.action.as_str()).collect();
         assert_eq!(actions, ["notify.target.added", "notify.target.removed"]);
         assert!(!format!("{rows:?} {a:?}").contains("SECRET"));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_call_ends_a_pause_once_but_no_claim_and_none_that_the_target_has_asked_for() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let a = add_target(&store, "a", true).await;
+        queue(&store, &[&a], &["first"]).await;
+        let running = claim(&store, &a).await.unwrap();
+        queue(&store, &[&a], &["call"]).await;
+        assert_eq!(claim(&store, &a).await, None);
+        assert_eq!(store.renew_claim(&running, Duration::from_secs(30)).await.unwrap(), Some(true));
+        store.record_attempt(&running, &failed()).await.unwrap();
+        store.record_attempt(&claim(&store, &a).await.unwrap(), &failed()).await.unwrap();
+        queue(&store, &[&a], &["no call"]).await;
+        assert_eq!(claim(&store, &a).await, None);
+
+        queue(&store, &[&a], &["call"]).await;
+        let busy = AttemptResult { is_pause_asked: true, ..failed() };
+        store.record_attempt(&claim(&store, &a).await.unwrap(), &busy).await.unwrap();
+        queue(&store, &[&a], &["call"]).await;
+        assert_eq!(claim(&store, &a).await, None);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_clock_that_is_set_back_lengthens_no_pause_and_no_claim() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let a = add_target(&store, "a", true).await;
+        queue(&store, &[&a], &["first"]).await;
+        for result in [Some(DELIVERED), Some(failed()), None] {
+            let claim = claim(&store, &a).await.unwrap();
+            if let Some(result) = result {
+                store.record_attempt(&claim, &result).await.unwrap();
+            }
+            lab.sql("UPDATE apelora_target SET due_at = due_at + 600000000").await;
+            assert!(target(&store, "a").await.is_due);
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_marked_message_is_found_behind_any_pile() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let a = add_target(&store, "a", true).await;
+        queue(&store, &[&a], &[&["old"; 120][..], &["a \"mark", "new", "another"]].concat()).await;
+        let found = store.waiting_messages(a.id, &["\"mark", "other"]).await.unwrap();
+        let texts: Vec<_> = found.iter().map(|waiting| waiting.message.as_str()).collect();
+        assert_eq!(texts, [&["old"; 100][..], &["a \"mark", "another"]].concat());
     })
     .await;
 }

@@ -34,7 +34,7 @@ pub(crate) enum NotifyCommand {
 /// Options of `notify add`.
 #[derive(Debug, Args)]
 pub(crate) struct NotifyAddArgs {
-    /// How the target is reached. slack also fits Mattermost. A heartbeat is called once a minute while Apelora works
+    /// How the target is reached. slack also fits Mattermost. A heartbeat is called every 50 s while Apelora works
     #[arg(value_parser = kind_parser())]
     pub(crate) kind: TargetKind,
     /// The target's URL. Other users of this host can see an argument: leave it out to give it on standard input

@@ -72,7 +72,7 @@ fn add(args: NotifyAddArgs, environment: EnvVars) -> Result<(), CommandError> {
     }
     let Target { name, host, .. } = &added;
     let next = if kind == TargetKind::Heartbeat {
-        "It is called once a minute while Apelora works"
+        "It is called every 50 s while Apelora works"
     } else {
         "A first message is on its way"
     };
