@@ -12,6 +12,7 @@ import concurrent.futures
 import contextlib
 import gzip
 import itertools
+import json
 import os
 import random
 import re
@@ -58,6 +59,44 @@ def backup():
     assert [path.stat().st_mode & 0o777 for path in (file.parent, file)] == [0o700, 0o600]
     dump = gzip.decompress(file.read_bytes()).decode()
     assert 'CREATE TABLE `apelora_audit`' in dump and 'Dump completed' in dump, dump[-500:]
+
+
+def restore():
+    """`db restore` refuses what it must, keeps what it replaces, and reaches every host."""
+    def create(name):
+        LAB.api(1).must(201, 'POST', '/v1/nodes', {'driver': 'fake-hardware', 'name': name})
+
+    def db(*words, **options):
+        # The host's own installation must count.
+        return LAB.on(1, 'env', '-u', 'APELORA_CONFIG', 'apelora', 'db', *words, **options)
+
+    def names():
+        return [LAB.sql(host, "SELECT name FROM nodes WHERE name LIKE '%-backup' ORDER BY name") for host in HOSTS]
+
+    def services(verb):
+        for host in HOSTS:
+            LAB.on(host, 'systemctl', verb, 'apelora-server')
+            LAB.on(host, 'systemctl', verb, 'apelora-worker')
+
+    create('before-backup')
+    file = json.loads(db('backup', '--format', 'json'))['file']
+    create('after-backup')
+    assert 'leads; on every host' in db('restore', file, code=1)
+    services('stop')
+    for size in (0, 2000):
+        LAB.on(1, 'sh', '-c', f'head -c {size} {file} >{file}.cut')
+        poll(lambda: 'empty, damaged' in db('restore', f'{file}.cut', code=1), 60, 'a refusal')
+    kept = re.search(r'kept as (\S+)\.', db('restore', file))[1]
+    poll(lambda: names() == [[('before-backup',)]] * len(HOSTS), 30, 'every host has the backup')
+    db('restore', kept)
+    poll(lambda: names() == [[('after-backup',), ('before-backup',)]] * len(HOSTS), 30, 'every host has the kept data')
+    equal(LAB.sql(1, "SHOW DATABASES LIKE 'apelora%'"), [('apelora',)])
+    services('start')
+    LAB.healthy()
+    LAB.api(3).must(202, 'PUT', '/v1/nodes/after-backup/maintenance', {'reason': 'on another host'})
+    [(restored,)] = LAB.sql(3, "SELECT seq FROM apelora_audit WHERE action = 'database.restored'")
+    [(held,)] = LAB.sql(3, "SELECT seq FROM apelora_audit WHERE node_name = 'after-backup'")
+    assert held > restored > 10**12, (restored, held)
 
 
 def members_online():
@@ -501,6 +540,7 @@ def leases_end():
 def suite_cases(is_long):
     yield 'nobody joins without the certificate', no_stranger
     yield 'a host writes a backup', backup
+    yield 'a backup is restored on all hosts, and then what it has replaced', restore
     yield 'the verdict calls all three protected', all_protected
     yield 'the watchdog kills only a database that stays stuck', lambda: check_decisions(LAB)
     yield 'the leading host loses its power: its instances run elsewhere', \

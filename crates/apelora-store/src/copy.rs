@@ -113,6 +113,12 @@ impl Store {
     }
 }
 
+/// Makes the ids of a table's new rows greater than `last_id`.
+pub(crate) async fn skip_ids(conn: &mut Conn, table: &str, last_id: i64) -> Result<(), DbError> {
+    let table = Table::read(conn, table).await.map_err(|Problem(text)| DbError::corrupt(text))?;
+    table.raise_last_id(conn, last_id).await
+}
+
 fn check_addresses(source: &StoreConfig, target: &StoreConfig) -> Result<(), Problem> {
     let (source, target) = (&source.url, &target.url);
     if source.file().is_some_and(|file| matches!(file.try_exists(), Ok(false))) {

@@ -14,6 +14,7 @@ mod adopt;
 mod backfill;
 mod config;
 mod copy;
+mod database_file;
 mod deadline;
 mod deletion;
 mod engine;
@@ -45,6 +46,7 @@ pub use adopt::{IronicDatabase, Removal};
 pub use backfill::{BackfillProgress, BackfillReport};
 pub use config::{DatabaseUrl, Engine, StoreConfig};
 pub use copy::{CopyError, CopyProgress, CopyReport};
+pub use database_file::{DatabaseFile, FileError, Tables};
 pub use deadline::with_deadline;
 pub use error::{ChangeError, Conflict, ConnectError, DatabaseMessage, Outage, StoreError, Unstorable};
 pub use leader::{

@@ -20,7 +20,9 @@ use crate::optional_columns::AbsentColumns;
 use crate::repair::{self, RepairCounts};
 use crate::retry::{RetryCounters, RetryLimits, RetryableWrite, WriteError, transact};
 use crate::schema::{self, AdoptedTables};
-use crate::table::{audit, audit_by_time, audit_walk, change_feed, fleet_entries, history, node, user, window};
+use crate::table::{
+    audit, audit_by_time, audit_walk, change_feed, fleet_entries, history, node, user, window,
+};
 use crate::{
     AuditQuery, AuditRecord, BackfillProgress, BackfillReport, Cell, CellKind, ChangeError, ChangedNode,
     ConnectError, Contradictions, Engine, EntryCount, EntryQuery, EntryWithNode, HistoryQuery, HistoryRecord,
@@ -30,6 +32,9 @@ use crate::{
 
 /// Added to the client-side statement timeout, so that the database server's timeout fires first.
 const CLIENT_TIMEOUT_MARGIN: Duration = Duration::from_secs(2);
+/// The query of [`Store::has_data`].
+pub(crate) const HAS_DATA: &str = "SELECT EXISTS (SELECT 1 FROM nodes) OR EXISTS (SELECT 1 FROM apelora_member) \
+                                   OR EXISTS (SELECT 1 FROM apelora_audit)";
 
 /// An open database. Clones are cheap and share the connections.
 #[derive(Debug, Clone)]
@@ -176,6 +181,14 @@ impl Store {
             let limit = Some(config.statement_timeout + CLIENT_TIMEOUT_MARGIN);
             let contradictions = async { backfill::contradictions(&mut pools.reader(limit).await?).await };
             pools.close_after(contradictions).await.map_err(ConnectError::from)
+        })
+    }
+
+    /// Whether the database has any node, member or audit row. A new schema has none.
+    pub fn has_data(&self) -> BoxFuture<'_, Result<bool, StoreError>> {
+        Box::pin(async move {
+            let rows = self.reader().await?.fetch(Sql::plain(HAS_DATA), &[CellKind::Bool]).await?;
+            Ok(rows == [[Cell::Bool(true)]])
         })
     }
 

@@ -199,13 +199,39 @@ pub(crate) enum DbCommand {
     Status(DbArgs),
     /// Update the entries of nodes whose maintenance flag was changed by another service, such as Ironic.
     Backfill(DbArgs),
-    /// Record that the database was just restored from a backup. Stored proofs that members are off become
+    /// Write a backup under a new name, and check it. The services may run meanwhile.
+    Backup(DbBackupArgs),
+    /// Replace the database by a backup, and keep the old one. Stop every server and worker first.
+    ///
+    /// The backup is checked and upgraded before it takes the database's place. Its proofs that members are off
+    /// become invalid.
+    Restore(DbRestoreArgs),
+    /// Record that the database was just restored with other tools. Stored proofs that members are off become
     /// invalid.
     Restored(DbArgs),
     /// Copy all data into a new database, on any engine, and verify every row.
     ///
     /// Stop every server and worker first. The source stays unchanged. After a failure, run it again.
     Copy(DbCopyArgs),
+}
+
+/// Options of `db backup`.
+#[derive(Debug, Args)]
+pub(crate) struct DbBackupArgs {
+    /// A folder, or a new file with an extension (default: /var/backups/apelora for the installed database, else the
+    /// database's own folder)
+    pub(crate) path: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) database: DbArgs,
+}
+
+/// Options of `db restore`.
+#[derive(Debug, Args)]
+pub(crate) struct DbRestoreArgs {
+    /// The backup
+    pub(crate) file: PathBuf,
+    #[command(flatten)]
+    pub(crate) database: DbArgs,
 }
 
 /// Options of `db copy`.

@@ -187,11 +187,16 @@ impl Store {
     /// * lets each member count as recently powered off, until it is seen Online or the loop guard has passed;
     /// * increments every member's incarnation, which invalidates all proofs;
     /// * starts a new epoch with no leader, so that a running worker can no longer write;
-    /// * writes an audit row, which marks where the trail has a gap.
+    /// * writes an audit row, which marks where the trail has a gap. Its number is at least the time in milliseconds,
+    ///   and so lies beyond all that were given out since the backup, even after an earlier restore.
     ///
     /// Do not reuse `stamp` for another change.
     pub fn record_restore<'a>(&'a self, stamp: &'a Stamp) -> BoxFuture<'a, Result<u64, StoreError>> {
         Box::pin(async move {
+            let mut conn = self.pools().writer(None).await?;
+            let now = clock::read(&mut conn, self.clock_offset()).await?;
+            crate::copy::skip_ids(&mut conn, audit::TABLE, now.0 / 1_000).await?;
+            drop(conn);
             Ok(self.transact(&mut RecordRestore { stamp, clock_offset: self.clock_offset() }).await?)
         })
     }

@@ -14,8 +14,8 @@ pub(crate) fn warn_if_emptied(url: &DatabaseUrl) {
     if url.file().is_some_and(|file| is_empty(&file)) {
         tracing::warn!(
             "the database {url} exists but is empty, so it starts without nodes, holds or power locks. Unless this is \
-             the first start of a new installation, its data is lost: stop every server and worker, restore a backup, \
-             and run: apelora db restored"
+             the first start of a new installation, its data is lost: stop every server and worker, and run: apelora \
+             db restore FILE"
         );
     }
 }

@@ -353,3 +353,35 @@ async fn a_large_trail_on_postgresql() {
 async fn a_large_trail_on_mariadb() {
     measure_million_rows(Engine::MariaDb).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_search_finds_its_rows_across_slices_and_across_the_gap_of_a_restore() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        seed(&lab, 25_000).await;
+        store.record_restore(&crate::lab::stamp()).await.unwrap();
+        let restored = lab.number("SELECT MAX(seq) FROM apelora_audit").await;
+        assert!(restored > 1_000_000_000_000, "{restored}");
+        let wanted = [1, 10_001, 10_002, 14_999, 25_000, restored];
+        let list = wanted.map(|seq| seq.to_string()).join(", ");
+        lab.sql(&format!("UPDATE apelora_audit SET evidence = '[7]' WHERE seq IN ({list})")).await;
+        for (direction, from) in [Direction::Ascending, Direction::Descending]
+            .into_iter()
+            .flat_map(|direction| [(direction, None), (direction, Some(datetime!(2000-01-01 00:00)))])
+        {
+            let evidence_contains = Some("[7]".to_owned());
+            let mut query =
+                AuditQuery { evidence_contains, direction, from, limit: 4, ..AuditQuery::default() };
+            let mut found = Vec::new();
+            for _ in 0..2 {
+                found.extend(store.audit(&query).await.unwrap().iter().map(|row| row.seq));
+                query.after = found.last().copied();
+            }
+            if direction == Direction::Descending {
+                found.reverse();
+            }
+            assert_eq!(found, wanted, "{direction:?} {from:?}");
+        }
+    })
+    .await;
+}

@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::config::{
     ClientSettings, Configuration, DatabaseOptions, EnvVars, Flags, Loaded, Provenance, Sources, UsageError,
-    load, load_for_database, load_installed,
+    load, load_for_database, load_installed, load_with_account,
 };
 use crate::output::Format;
 
@@ -33,6 +33,11 @@ impl<C: Configuration> ConfigArgs<C> {
     /// Loads the configuration of a command that works on the database. See [`load_for_database`].
     pub(crate) fn load_for_database(self, environment: EnvVars) -> Result<(C, Provenance), UsageError> {
         load_for_database(self.sources(environment))
+    }
+
+    /// Like [`Self::load_for_database`], but leaves it to the command to become the service's user.
+    pub(crate) fn load_with_account(self, environment: EnvVars) -> Result<Loaded<C>, UsageError> {
+        load_with_account(self.sources(environment))
     }
 
     /// Loads the configuration of the server or the worker. Whoever names the file has also chosen the user and the

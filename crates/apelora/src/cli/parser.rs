@@ -208,7 +208,7 @@ mod tests {
             ("bmc trus s1", "trust"),
             ("node delet n1", "delete"),
             ("node maintenance onset n1", "unset"),
-            ("db restore", "restored"),
+            ("db restor", "restore"),
             ("adapt", "adopt"),
             ("disabel", "disable"),
             ("member work stop s1 --switch", "--switch-off"),

@@ -1,10 +1,15 @@
-//! `apelora db upgrade|status|backfill|restored|copy`: database administration.
+//! `apelora db upgrade|status|backfill|backup|restore|restored|copy`: database administration.
 
+mod backup;
+mod checksum;
 mod copy;
+mod place;
+mod restore;
+mod restore_file;
 
 use std::cmp::Ordering;
 
-use apelora_fencing::{Limits, MemberName};
+use apelora_fencing::MemberName;
 use apelora_store::{
     BackfillProgress, BackfillReport, Contradictions, EntryNode, NodeSample, SchemaStatus, Store, StoreError,
 };
@@ -25,7 +30,9 @@ pub(super) fn run(command: DbCommand, environment: EnvVars) -> Result<(), Comman
         DbCommand::Upgrade(args) => execute(args, environment, upgrade),
         DbCommand::Status(args) => execute(args, environment, status),
         DbCommand::Backfill(args) => execute(args, environment, backfill),
-        DbCommand::Restored(args) => execute(args, environment, restored),
+        DbCommand::Backup(args) => backup::run(args, environment),
+        DbCommand::Restore(args) => restore::run(args, environment),
+        DbCommand::Restored(args) => execute(args, environment, restore::record),
         DbCommand::Copy(args) => copy::run(args, environment),
     }
 }
@@ -112,37 +119,6 @@ async fn backfill(config: &DatabaseOptions, format: Format) -> Result<(), Comman
     let store = Store::connect(&config.database.store_config()).await?;
     let report = backfill_and_close(store, config).await?;
     print(format, &report_text(&report), &report_json(&report))
-}
-
-/// Records that the database was restored from a backup. This invalidates the stored proofs that members are
-/// off, because they may be outdated.
-async fn restored(config: &DatabaseOptions, format: Format) -> Result<(), CommandError> {
-    let store_config = config.database.store_config();
-    let status = Store::status(&store_config).await?;
-    if status.current == 0 {
-        return Err(CommandError::Failed(format!(
-            "{} has no schema: give the database that was restored (--config or --database-url)",
-            config.database.database_url
-        )));
-    }
-    let store = Store::connect(&store_config).await?;
-    let host = config.database.host.clone().unwrap_or_else(system::host_name);
-    let enabled = store.lease().await?.enabled;
-    let members = store.record_restore(&system::stamp(&host)).await?;
-    server::close_store(&store).await;
-    let minutes = Limits::PRODUCTION.loop_guard.as_secs() / 60;
-    let text = format!(
-        "Recorded. The proofs in the backup no longer count, for any of the {members} known members. For {minutes} minutes, \
-         a member is switched off only if it was Online since. A worker that was still leading has lost its lease.\n{}",
-        match enabled {
-            Some(true) =>
-                "In the backup, protection is enabled. If you disabled it since, run `apelora disable`.",
-            Some(false) => "In the backup, protection is disabled. It stays so until `apelora enable`.",
-            None =>
-                "The backup knows no `apelora enable` or `disable`, so each worker follows its setting dry_run.",
-        }
-    );
-    print(format, &text, &json!({"members": members, "no_power_off_minutes": minutes, "enabled": enabled}))
 }
 
 /// Runs the backfill, then closes the database.

@@ -96,6 +96,11 @@ impl Installation {
         self.root.join("var/lib/apelora")
     }
 
+    /// The usual place of backups.
+    pub(crate) fn backup_folder(&self) -> PathBuf {
+        self.root.join("var/backups/apelora")
+    }
+
     /// The folder to which only the worker may write.
     pub(crate) fn worker_folder(&self) -> PathBuf {
         self.root.join("var/lib/apelora-worker")
@@ -185,6 +190,11 @@ pub(crate) fn load_for_database<C: Configuration>(
     let Loaded { config, provenance, account } = load_with(sources, true)?;
     account.map_or(Ok(()), |account| account.enter()).map_err(UsageError::new)?;
     Ok((config, provenance))
+}
+
+/// Like [`load_for_database`], but the caller enters the account.
+pub(crate) fn load_with_account<C: Configuration>(sources: Sources<C>) -> Result<Loaded<C>, UsageError> {
+    load_with(sources, true)
 }
 
 fn load_with<C: Configuration>(

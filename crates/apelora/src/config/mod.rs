@@ -37,7 +37,7 @@ pub(crate) use database::{DatabaseOptions, DatabaseSettings, LogFormat, LogSetti
 pub(crate) use error::UsageError;
 pub(crate) use flags::Flags;
 pub(crate) use gateway::GatewayOptions;
-pub(crate) use installed::{Installation, Loaded, load_for_database, load_installed};
+pub(crate) use installed::{Installation, Loaded, load_for_database, load_installed, load_with_account};
 pub(crate) use login::{SavedAccount, SavedLogin};
 pub(crate) use policy::PolicyOptions;
 pub(crate) use resolve::{Configuration, Provenance, truth};

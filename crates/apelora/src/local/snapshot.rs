@@ -19,7 +19,7 @@ use crate::sharing::network_lease;
 
 /// The files of `apelora-galera`, below `/`.
 pub(crate) const GALERA_PEM: &str = "etc/mysql/apelora.pem";
-const GALERA_CONFIG: &str = "etc/mysql/mariadb.conf.d/90-apelora.cnf";
+pub(crate) const GALERA_CONFIG: &str = "etc/mysql/mariadb.conf.d/90-apelora.cnf";
 /// Begins the line of [`GALERA_PEM`] that names the database's hosts.
 const HOSTS_LINE: &str = "Hosts: ";
 

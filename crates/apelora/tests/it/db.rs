@@ -68,8 +68,8 @@ fn a_database_that_cannot_be_used_is_exit_code_1_with_a_hint() {
     }
 }
 
-#[test]
-fn a_restore_is_noted_and_a_database_that_is_none_is_not_made() {
+#[tokio::test]
+async fn a_restore_is_noted_and_a_database_that_is_none_is_not_made() {
     let dir = folder();
     let none = run(dir.path(), &[], &["db", "restored"]);
     assert_eq!((none.code, none.out.as_str()), (1, ""), "{none:?}");
@@ -77,6 +77,11 @@ fn a_restore_is_noted_and_a_database_that_is_none_is_not_made() {
     assert!(!dir.path().join("apelora.db").exists());
 
     assert_eq!(run(dir.path(), &[], &["db", "upgrade"]).code, 0);
+    let empty = run(dir.path(), &[], &["db", "restored"]);
+    assert!(empty.code == 1 && empty.err.contains("the backup is empty"), "{empty:?}");
+
+    let database = Database::new(Engine::Sqlite, dir.path()).await;
+    database.execute("INSERT INTO nodes (uuid, maintenance) VALUES ('u', 0)").await;
     let text = run(dir.path(), &[], &["db", "restored"]);
     assert_eq!(text.code, 0, "{text:?}");
     assert!(text.out.starts_with("Recorded. The proofs in the backup no longer count"), "{text:?}");

@@ -6,7 +6,7 @@ use crate::command::{apelora, folder, run};
 use crate::running::{Running, address, request};
 
 /// Wraps a command so that it runs with a file size limit, in 512-byte blocks.
-fn with_small_files(command: &Command, blocks: u32) -> Command {
+pub(crate) fn with_small_files(command: &Command, blocks: u32) -> Command {
     let mut limited = Command::new("/bin/sh");
     limited.args(["-c", "trap '' XFSZ; ulimit -f \"$0\"; exec \"$@\""]).arg(blocks.to_string());
     limited.arg(command.get_program()).args(command.get_args());

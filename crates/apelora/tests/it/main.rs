@@ -5,6 +5,7 @@
 
 mod accounts;
 mod adopt;
+mod backup;
 mod bmc;
 mod certificate_renewal;
 mod cluster;

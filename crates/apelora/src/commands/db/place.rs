@@ -1,0 +1,135 @@
+//! Where the database lies, which decides how it is backed up and restored.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use apelora_store::{DatabaseUrl, Engine};
+
+use crate::account::Account;
+use crate::cli::DbArgs;
+use crate::command_error::CommandError;
+use crate::config::{DatabaseOptions, EnvVars, Installation, Loaded};
+use crate::local::programs::{self, GALERA};
+use crate::local::snapshot::GALERA_CONFIG;
+use crate::output::Format;
+use crate::{logging, system};
+
+/// The socket of the replicated database.
+const SOCKET: &str = "/run/mysqld/mysqld.sock";
+
+/// A database that Apelora runs itself.
+pub(super) enum Place {
+    /// An SQLite file.
+    File(PathBuf),
+    /// The database of `apelora-galera`.
+    Replicated,
+}
+
+/// What `db backup` and `db restore` work with.
+pub(super) struct Job {
+    pub(super) place: Place,
+    pub(super) config: DatabaseOptions,
+    pub(super) installation: Installation,
+    /// The service's user, if root works on the installed database.
+    pub(super) account: Option<Account>,
+    pub(super) format: Format,
+}
+
+impl Job {
+    /// # Errors
+    /// Fails for a database that somebody else runs, and names its tools.
+    pub(super) fn load(args: DbArgs, environment: EnvVars) -> Result<Self, CommandError> {
+        let installation = Installation::new(&environment);
+        let Loaded { config, account, .. } = args.config.load_with_account(environment)?;
+        logging::init(&config.log);
+        let url = &config.database.database_url;
+        let is_local = url.engine() == Engine::MariaDb && url.to_string().ends_with("@localhost/apelora");
+        let place = match url.file() {
+            // The file behind a link is what must be replaced.
+            Some(file) => Place::File(file.canonicalize().or_else(|_| std::path::absolute(&file))?),
+            None if is_local && installation.root().join(GALERA_CONFIG).exists() => Place::Replicated,
+            None => return Err(not_ours(url, "is run by somebody else")),
+        };
+        Ok(Self { place, config, installation, account, format: args.output.format })
+    }
+}
+
+/// The error for a database that needs its own tools.
+pub(super) fn not_ours(url: &DatabaseUrl, why: &str) -> CommandError {
+    let tools = match url.engine() {
+        Engine::Sqlite => "those of Ironic's installation",
+        Engine::Postgres => "pg_dump and pg_restore",
+        Engine::MariaDb => "mariadb-dump and mariadb, or mysqldump and mysql",
+    };
+    CommandError::escaped(format_args!(
+        "the database {url} {why}, so back it up and restore it with its own tools: {tools}. After a restore, run \
+         `apelora db upgrade` and `apelora db restored` before a worker starts. See \"Backups\" in install.md"
+    ))
+}
+
+/// Starts a command line of `apelora-galera`. It is looked for in `PATH` only if the package has not installed it.
+pub(super) fn galera(words: &[&str]) -> Command {
+    let program = if Path::new(GALERA).exists() { GALERA } else { "apelora-galera" };
+    programs::command(&[&[program], words].concat())
+}
+
+/// The URL under which root reaches one of the databases in the replicated MariaDB.
+pub(super) fn replicated_url(name: &str) -> Result<DatabaseUrl, CommandError> {
+    Ok(DatabaseUrl::parse(&format!("mysql://root@localhost/{name}?socket={SOCKET}"))?)
+}
+
+/// Returns a path that does not exist yet, with the present time between `start` and `end`.
+pub(super) fn dated(folder: &Path, start: &str, end: &str) -> PathBuf {
+    loop {
+        let now = system::now();
+        let ((year, month, day), (hour, minute, second)) = (now.to_calendar_date(), now.as_hms());
+        let month = u8::from(month);
+        let path =
+            folder.join(format!("{start}{year}{month:02}{day:02}T{hour:02}{minute:02}{second:02}Z{end}"));
+        if path.symlink_metadata().is_err() {
+            return path;
+        }
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
+}
+
+/// Returns `path` with `suffix` after its whole name.
+pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
+}
+
+/// Returns the folder of an absolute path.
+pub(super) fn folder_of(path: &Path) -> &Path {
+    path.parent().unwrap_or(path)
+}
+
+/// Returns a function that puts `path` before an error.
+pub(super) fn at<E: Display>(path: &Path) -> impl Fn(E) -> CommandError {
+    move |error| CommandError::escaped(format_args!("{}: {error}", path.display()))
+}
+
+/// Adds what a failure means for the data.
+pub(super) fn saying(consequence: &str) -> impl Fn(CommandError) -> CommandError {
+    move |error| CommandError::Failed(format!("{}. {consequence}", error.to_string().trim_end_matches('.')))
+}
+
+/// An SQLite file that is not finished. Unless it has been renamed, it is deleted when this value is dropped.
+pub(super) struct Unfinished(pub(super) PathBuf);
+
+impl Unfinished {
+    pub(super) fn delete(&self) {
+        for suffix in ["", "-journal", "-wal", "-shm"] {
+            // Most of them do not exist.
+            let _ = std::fs::remove_file(with_suffix(&self.0, suffix));
+        }
+    }
+}
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        self.delete();
+    }
+}

@@ -1,0 +1,147 @@
+//! `apelora db restore` and `db restored`.
+//!
+//! A backup is loaded beside the database, and gets its upgrade and the precautions there. It then takes the database's
+//! place in one step. So no failure leaves half a database, or one with outdated proofs.
+
+use std::path::{Path, PathBuf};
+
+use apelora_fencing::Limits;
+use apelora_store::{AuditQuery, DatabaseUrl, Direction, Store, StoreConfig};
+use serde_json::{Value, json};
+
+use super::place::{Job, Place, at, dated, galera, replicated_url, saying};
+use super::{BACKFILL_BATCH, restore_file};
+use crate::cli::DbRestoreArgs;
+use crate::command_error::CommandError;
+use crate::commands::server;
+use crate::config::{DatabaseOptions, EnvVars};
+use crate::local::programs;
+use crate::output::{Format, print};
+use crate::printable::printable;
+use crate::system;
+
+pub(super) const UNCHANGED: &str = "The database is unchanged";
+
+/// What the precautions have found.
+pub(super) struct Recorded {
+    members: u64,
+    enabled: Option<bool>,
+    /// The time of the backup's last audit row.
+    last_row_at: Option<String>,
+}
+
+impl Recorded {
+    fn text_and_json(&self) -> (String, Value) {
+        let Self { members, enabled, last_row_at } = self;
+        let minutes = Limits::PRODUCTION.loop_guard.as_secs() / 60;
+        let text = format!(
+            "The proofs in the backup no longer count, for any of the {members} known members. For {minutes} minutes, \
+             a member is switched off only if it was Online since. A worker that was still leading has lost its lease.\n{}",
+            match enabled {
+                Some(true) =>
+                    "In the backup, protection is enabled. If you disabled it since, run `apelora disable`.",
+                Some(false) => "In the backup, protection is disabled. It stays so until `apelora enable`.",
+                None =>
+                    "The backup knows no `apelora enable` or `disable`, so each worker follows its setting dry_run.",
+            }
+        );
+        let json = json!({"members": members, "no_power_off_minutes": minutes, "enabled": enabled, "last_row_at": last_row_at});
+        (text, json)
+    }
+}
+
+pub(super) fn run(args: DbRestoreArgs, environment: EnvVars) -> Result<(), CommandError> {
+    let (job, backup) = (Job::load(args.database, environment)?, args.file);
+    if backup.is_dir() {
+        return Err(at(&backup)("it is a folder; name one of the backups in it"));
+    }
+    let (database, (recorded, kept)) = match &job.place {
+        Place::File(file) => (file.display().to_string(), restore_file::run(&job, &backup, file)?),
+        Place::Replicated => ("the replicated database".to_owned(), restore_replicated(&job, &backup)?),
+    };
+    let (precautions, mut json) = recorded.text_and_json();
+    let (backup, kept) = (backup.to_string_lossy(), kept.as_deref().map(Path::to_string_lossy));
+    let until = recorded.last_row_at.map(|at| format!(" Its audit trail ends at {at}.")).unwrap_or_default();
+    let old =
+        kept.as_ref().map(|kept| format!("\nThe database that it replaces is kept as {}.", printable(kept)));
+    let text = format!(
+        "Restored {} as {}.{until}{}\n{precautions}\nStart the servers and then the workers, and check the holds: \
+         apelora node maintenance list --all-nodes",
+        printable(&backup),
+        printable(&database),
+        old.unwrap_or_default()
+    );
+    (json["file"], json["kept"]) = (json!(backup), json!(kept));
+    print(job.format, &text, &json)
+}
+
+fn restore_replicated(job: &Job, backup: &Path) -> Result<(Recorded, Option<PathBuf>), CommandError> {
+    let id = apelora_sharing::hex(&system::random::<4>()?);
+    let step = |verb, file: &Path| programs::output(galera(&[verb, &id]).arg(file), "");
+    let url = replicated_url(&format!("apelora_loaded_{id}"))?;
+    let ready = step("load", backup).and_then(|_| prepare(job, url, backup)).map_err(saying(UNCHANGED));
+    let dump = dated(&job.installation.backup_folder(), "before-restore-", ".sql.gz");
+    let result =
+        ready.and_then(|recorded| Ok((recorded, step("swap", &dump)?.lines().next().map(PathBuf::from))));
+    // A failure leaves only a database that nothing uses.
+    let _ = programs::run(&mut galera(&["unload", &id]), "");
+    result
+}
+
+/// Makes the copy of `backup` at `url` fit for use.
+pub(super) fn prepare(job: &Job, url: DatabaseUrl, backup: &Path) -> Result<Recorded, CommandError> {
+    let (config, name) = (StoreConfig::new(url), backup.display().to_string());
+    let result = system::single_thread_runtime()?.block_on(async {
+        let status = Store::upgrade(&config).await?;
+        let store = Store::connect(&config).await?;
+        let recorded = take_precautions(&store, &job.config, &name).await;
+        if recorded.is_ok() && status.backfill_due {
+            let host = host(&job.config);
+            store.backfill(BACKFILL_BATCH, &mut || system::stamp(&host), &mut |_| ()).await?;
+        }
+        server::close_store(&store).await;
+        recorded
+    });
+    // The user knows the backup, and not its copy.
+    result.map_err(|error| {
+        CommandError::Failed(error.to_string().replace(&config.url.to_string(), &printable(&name)))
+    })
+}
+
+/// `apelora db restored`: takes the precautions after somebody else has restored the database.
+pub(super) async fn record(config: &DatabaseOptions, format: Format) -> Result<(), CommandError> {
+    let (store_config, name) = (config.database.store_config(), config.database.database_url.to_string());
+    if Store::status(&store_config).await?.current == 0 {
+        return Err(CommandError::Failed(format!(
+            "{name} has no schema: give the database that was restored (--config or --database-url)"
+        )));
+    }
+    let store = Store::connect(&store_config).await?;
+    let recorded = take_precautions(&store, config, &name).await;
+    server::close_store(&store).await;
+    let (text, json) = recorded?.text_and_json();
+    print(format, &format!("Recorded. {text}"), &json)
+}
+
+/// Invalidates the stored proofs that members are off, because they may be outdated.
+async fn take_precautions(
+    store: &Store,
+    config: &DatabaseOptions,
+    name: &str,
+) -> Result<Recorded, CommandError> {
+    if !store.has_data().await? {
+        return Err(CommandError::escaped(format_args!(
+            "{name} has no node, no member and no audit row, so the backup is empty. Restore another one"
+        )));
+    }
+    let newest = AuditQuery { direction: Direction::Descending, limit: 1, ..AuditQuery::default() };
+    let last_row_at =
+        store.audit(&newest).await?.pop().map(|row| apelora_maintenance::json::format_iso(row.at));
+    let enabled = store.lease().await?.enabled;
+    let members = store.record_restore(&system::stamp(&host(config))).await?;
+    Ok(Recorded { members, enabled, last_row_at })
+}
+
+fn host(config: &DatabaseOptions) -> String {
+    config.database.host.clone().unwrap_or_else(system::host_name)
+}
