@@ -27,11 +27,13 @@ pub(crate) fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String>
     Ok(value)
 }
 
-/// Overwrites comments (`//`, `/* */`, `#`) and trailing commas with spaces. Every other byte keeps its offset.
+/// Overwrites comments (`//`, `/* */`, `#`), trailing commas and the marks of pasting with spaces. Every other byte
+/// keeps its offset.
 ///
 /// # Errors
 /// Fails at a `/` that begins no comment. The message quotes nothing else.
 pub fn plain_json(text: &str) -> Result<String, String> {
+    let text = &apelora_text::without_paste_marks(text);
     let mut bytes = text.as_bytes().to_vec();
     if json_strip_comments::strip_slice(&mut bytes).is_err() {
         // The slash is the last byte that was overwritten.
@@ -42,6 +44,12 @@ pub fn plain_json(text: &str) -> Result<String, String> {
         ));
     }
     String::from_utf8(bytes).map_err(|error| error.to_string())
+}
+
+/// Reads a whole number, also if it is written as `1.0` or `"1"`.
+pub(crate) fn whole_number(value: &serde_json::Value) -> Option<u64> {
+    let text = value.as_str().map_or_else(|| value.to_string(), |text| text.trim().to_owned());
+    text.strip_suffix(".0").unwrap_or(&text).parse().ok()
 }
 
 /// Returns the position in `text` of an error in `plain`, which is its [`plain_json`], and the problem.

@@ -9,11 +9,13 @@
 mod decode;
 pub mod env_file;
 mod look_alike;
+mod pasted;
 mod position;
 mod read;
 pub mod yaml;
 
 pub use decode::{TextError, decode};
 pub use look_alike::{LookAlike, look_alike};
+pub use pasted::{without_fences, without_paste_marks};
 pub use position::Position;
 pub use read::{open_regular, read, read_bytes, read_file, read_line};

@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use granit_parser::{Event, Parser, ScalarStyle, Tag};
 
-use crate::{Position, look_alike};
+use crate::pasted::NO_BREAK_SPACES;
+use crate::{Position, look_alike, without_fences};
 
 /// A value and its place.
 #[derive(Debug)]
@@ -79,7 +80,7 @@ pub fn parse(text: &str, limits: YamlLimits) -> Result<Option<Arc<Yaml>>, Locate
         values_left: limits.values,
         nesting: limits.nesting,
     };
-    let text = text.strip_prefix(crate::decode::MARK).unwrap_or(text);
+    let text = &as_meant(text.strip_prefix(crate::decode::MARK).unwrap_or(text));
     // In JSON, indentation means nothing.
     let tabs = if text.trim_start().starts_with('{') { HashMap::new() } else { tab_indents(text) };
     let mut documents = 0_usize;
@@ -109,6 +110,33 @@ pub fn parse(text: &str, limits: YamlLimits) -> Result<Option<Arc<Yaml>>, Locate
         builder.push_event(event, line)?;
     }
     Ok(builder.root)
+}
+
+/// Mends what has only one meaning: fences, and a no-break space after a key.
+fn as_meant(text: &str) -> String {
+    let is_key = |key: &str| {
+        key.trim_start()
+            .trim_matches(['"', '\''])
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "_-.:".contains(c))
+    };
+    let mend = |line: &str| match line.split_once(NO_BREAK_SPACES) {
+        Some((key, value)) if key.strip_suffix(':').is_some_and(is_key) => format!("{key} {value}"),
+        _ => line.to_owned(),
+    };
+    without_fences(text).split_inclusive('\n').map(mend).collect()
+}
+
+/// Indents a text with spaces, if it is indented with tabs alone. A mixture has no one meaning.
+pub fn with_space_indent(text: &str) -> String {
+    if text.lines().any(|line| line.trim_start_matches('\t').starts_with(' ') && !line.trim().is_empty()) {
+        return text.to_owned();
+    }
+    let indent = |line: &str| {
+        let rest = line.trim_start_matches('\t');
+        "  ".repeat(line.len() - rest.len()) + rest
+    };
+    text.split_inclusive('\n').map(indent).collect()
 }
 
 /// Finds lines indented with tabs. Returns the length of their indentation, keyed by line number.
@@ -238,9 +266,16 @@ mod tests {
     }
 
     #[test]
-    fn tabs_indent_json_and_nothing_else() {
+    fn tabs_indent_json_and_yaml_only_on_request() {
         assert_eq!(problem("\n{\n\t\"a\":\t[\n\t\t\"b\"\n\t]\n}\n"), None);
+        assert_eq!(with_space_indent("a:\n\tb:\n\t\tc: d\te\n"), "a:\n  b:\n    c: d\te\n");
+        assert_eq!(with_space_indent("a:\n\tb: c\n  d: e\n"), "a:\n\tb: c\n  d: e\n");
         assert!(matches!(problem("a:\n\tb: c\n"), Some((2, YamlProblem::Syntax(_)))));
+    }
+
+    #[test]
+    fn a_fence_and_a_no_break_space_after_a_key_are_overlooked() {
+        assert_eq!(as_meant("```\n\"a:b\":\u{a0}c\nd: e:\u{a0}f\n"), "   \n\"a:b\": c\nd: e:\u{a0}f\n");
     }
 
     #[test]

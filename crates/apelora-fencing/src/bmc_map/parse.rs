@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::de::IntoDeserializer as _;
+use serde::de::{IgnoredAny, IntoDeserializer as _};
 use serde::{Deserialize, Deserializer};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
@@ -29,6 +29,8 @@ const CHASSIS_PREFIX: &str = "/redfish/v1/Chassis/";
 struct RawMap {
     #[serde(deserialize_with = "unique_members")]
     members: Vec<(String, RawEntry)>,
+    #[serde(default, rename = "remarks", alias = "comment")]
+    _remarks: IgnoredAny,
 }
 
 fn unique_members<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<(String, RawEntry)>, D::Error> {
@@ -57,6 +59,8 @@ struct RawEntry {
     cipher_suites: Option<serde_json::Value>,
     node: Option<String>,
     second: Option<Box<Self>>,
+    #[serde(default, rename = "remarks", alias = "comment")]
+    _remarks: IgnoredAny,
 }
 
 fn provider_in_any_case<'de, D: Deserializer<'de>>(d: D) -> Result<Provider, D::Error> {
@@ -207,9 +211,9 @@ impl EntryChecker<'_> {
     }
 
     fn cipher_suites(&self, value: Option<serde_json::Value>) -> Result<Vec<CipherSuite>, MapError> {
-        let number = |item: &serde_json::Value| item.as_u64().or_else(|| item.as_str()?.trim().parse().ok());
-        let numbers: Option<Vec<u64>> =
-            value.map_or(Some(vec![17, 3]), |value| one_or_many(value).iter().map(number).collect());
+        let numbers: Option<Vec<u64>> = value.map_or(Some(vec![17, 3]), |value| {
+            one_or_many(value).iter().map(strict_json::whole_number).collect()
+        });
         match numbers.as_deref() {
             Some([17, 3]) => Ok(vec![CipherSuite::Suite17, CipherSuite::Suite3]),
             Some([17]) => Ok(vec![CipherSuite::Suite17]),

@@ -306,7 +306,7 @@ fn a_map_may_be_saved_in_any_usual_way() {
 #[test]
 fn an_error_names_line_and_character() {
     for (last_lines, expected) in [
-        ("\u{a0}\"s1\": {}}}", "line 4, character 1 is a no-break space (U+00A0)"),
+        ("\u{2003}\"s1\": {}}}", "line 4, character 1 is a typographic space (U+2003)"),
         ("\"s1\": {\"user\": “a”}}}", "line 4, character 16 is a typographic quote"),
         ("/* “ä” */ 's1': {}}}", "line 4, character 11: key must be a string; write double quotes"),
         ("/ s1\n}}", "line 4, character 1: a comment begins with"),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 use thiserror::Error;
 
@@ -60,15 +61,35 @@ struct RawFile {
     lockspaces: Vec<String>,
     #[serde(deserialize_with = "unique_keys")]
     members: Vec<(String, RawHost)>,
+    #[serde(default, rename = "remarks", alias = "comment")]
+    _remarks: IgnoredAny,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawHost {
-    #[serde(deserialize_with = "unique_keys")]
+    #[serde(deserialize_with = "host_ids")]
     host_ids: Vec<(String, u64)>,
     #[serde(default)]
     watchdog: bool,
+    #[serde(default, rename = "remarks", alias = "comment")]
+    _remarks: IgnoredAny,
+}
+
+fn host_ids<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<(String, u64)>, D::Error> {
+    Ok(unique_keys(d)?.into_iter().map(|(lockspace, HostId(id))| (lockspace, id)).collect())
+}
+
+#[derive(Deserialize)]
+#[serde(try_from = "serde_json::Value")]
+struct HostId(u64);
+
+impl TryFrom<serde_json::Value> for HostId {
+    type Error = &'static str;
+
+    fn try_from(value: serde_json::Value) -> Result<Self, &'static str> {
+        strict_json::whole_number(&value).map(Self).ok_or("must be a whole number")
+    }
 }
 
 fn unique_keys<'de, D: Deserializer<'de>, T: Deserialize<'de>>(d: D) -> Result<Vec<(String, T)>, D::Error> {
@@ -178,6 +199,20 @@ mod tests {
     }
 
     #[test]
+    fn a_pasted_file_with_remarks_and_numbers_in_any_spelling_is_read() {
+        let file =
+            |id| format!(r#"{{"lockspaces": ["vg"], "members": {{"s1": {{"host_ids": {{"vg": {id}}}}}}}}}"#);
+        let plain = LeaseConfig::parse(file("1").as_bytes()).unwrap();
+        let pasted = format!(
+            "```json\n{}\n```",
+            file("\u{a0}1").replace("\"host_ids", "\"remarks\": \"new\", \"host_ids")
+        );
+        for text in [file("1.0"), file("\"1\""), pasted] {
+            assert_eq!(LeaseConfig::parse(text.as_bytes()).as_ref(), Ok(&plain), "{text}");
+        }
+    }
+
+    #[test]
     fn what_is_refused_names_the_place() {
         let with = |members: &str| format!(r#"{{"lockspaces": ["vg"], "members": {{{members}}}}}"#);
         let long = "x".repeat(49);
@@ -202,7 +237,7 @@ mod tests {
             (with(r#""s1": {"host_ids": {"vg": 2001}}"#), &["`s1`", "2001"]),
             (with(r#""s1": {"host_ids": {"vg": -1}}"#), &["members.s1.host_ids.vg"]),
             (with(r#""s1": {"host_ids": {"vg": 1.5}}"#), &["members.s1.host_ids.vg"]),
-            (with(r#""s1": {"host_ids": {"vg": "1"}}"#), &["members.s1.host_ids.vg"]),
+            (with(r#""s1": {"host_ids": {"vg": "one"}}"#), &["members.s1.host_ids.vg"]),
             (with(r#""s1": {"host_ids": {"vh": 1}}"#), &["`s1`", "`vh`", "`lockspaces`"]),
             (
                 with(r#""s1": {"host_ids": {"vg": 1, "vg": 1}}"#),

@@ -72,6 +72,9 @@ impl BasicAuth {
         let earlier = std::mem::replace(&mut *current, Arc::clone(&users));
         drop(current);
         let changed = users.iter().filter(|(user, account)| earlier.get(*user) != Some(*account));
+        for warning in changed.clone().filter_map(|(user, account)| account.role_warning(user)) {
+            warn!(warning, "http_basic_user_file");
+        }
         for (user, account) in changed.filter(|(_, account)| !account.ignored_lines.is_empty()) {
             warn!(
                 user,

@@ -21,6 +21,8 @@ use crate::config_files;
 pub const HOST_ACCOUNTS: &str = "host-accounts";
 /// The first word of a comment that gives an account its role.
 const ROLE_MARK: &str = "apelora-role";
+/// How many doubtful lines a warning names.
+const DOUBTFUL_MAX: usize = 5;
 /// Maximum length of a user name in characters. It must fit into `asserted_by`.
 pub(super) const USER_MAX: usize = 255;
 /// Maximum length of a password in bytes. bcrypt ignores the rest, so longer ones are refused.
@@ -88,6 +90,22 @@ pub struct Account {
     pub is_role_stated: bool,
     /// The numbers of further lines with a hash for this account. They have no effect.
     pub ignored_lines: Vec<usize>,
+    /// If the role is not stated: the numbers of lines that look like a role, and give none to any account.
+    pub doubtful_lines: Vec<usize>,
+}
+
+impl Account {
+    /// Says that the role may not be the one that is meant.
+    pub fn role_warning(&self, user: &str) -> Option<String> {
+        let lines: Vec<_> = self.doubtful_lines.iter().map(|number| format!("line {number}")).collect();
+        let (role, lines) = (self.role, lines.join(" and "));
+        (!lines.is_empty()).then(|| {
+            format!(
+                "{user} has the role {role} only by default, and no account gets a role from {lines}. Write exactly \
+                 `#{ROLE_MARK} ROLE {user}`, with nothing after it, or delete what is not meant"
+            )
+        })
+    }
 }
 
 /// The accounts of a user file, by name.
@@ -106,6 +124,8 @@ enum Line<'a> {
         role: &'a str,
     },
     Comment,
+    /// A comment that begins like a role. It may be a slip, or a role that was commented out.
+    LikeRole,
     Malformed,
 }
 
@@ -125,7 +145,11 @@ impl<'a> Line<'a> {
             Some((word, _)) if word.to_ascii_lowercase().replace('_', "-").starts_with(ROLE_MARK) => {
                 Self::Role { user: "", role: "" }
             }
-            Some(_) => Self::Comment,
+            Some(_) => {
+                let letters: String = line.chars().filter(|c| c.is_alphanumeric()).take(11).collect();
+                let is_like_role = strsim::damerau_levenshtein(&letters.to_lowercase(), "apelorarole") <= 2;
+                if is_like_role { Self::LikeRole } else { Self::Comment }
+            }
             None if line.is_empty() => Self::Comment,
             None => line.split_once(':').map_or(Self::Malformed, |(user, rest)| {
                 let rest = rest.trim_start();
@@ -157,11 +181,12 @@ pub fn read(path: &Path) -> Result<Accounts, String> {
 /// password hash.
 pub fn parse(text: &str) -> Result<Accounts, String> {
     let mut hashes = BTreeMap::<_, (_, Vec<usize>)>::new();
-    let mut roles = BTreeMap::new();
+    let (mut roles, mut role_lines) = (BTreeMap::new(), Vec::new());
     for (number, line) in (1..).zip(text.lines()) {
         let at_line = |problem: String| format!("line {number}: {problem}");
         match Line::new(line) {
             Line::Comment => {}
+            Line::LikeRole => role_lines.push((number, "")),
             Line::Malformed => return Err(format!("line {number} has no colon: write user:hash")),
             Line::Password { user, hash, .. } => {
                 check_name(user).map_err(at_line)?;
@@ -182,6 +207,7 @@ pub fn parse(text: &str) -> Result<Accounts, String> {
                         "write #{ROLE_MARK} ROLE USER, with the role reader, operator or administrator"
                     ))
                 })?;
+                role_lines.push((number, user));
                 if roles.insert(user, role).is_some_and(|earlier| earlier != role) {
                     let user = user.escape_debug();
                     return Err(at_line(format!(
@@ -192,10 +218,13 @@ pub fn parse(text: &str) -> Result<Accounts, String> {
         }
     }
     let default = if roles.is_empty() { Role::Administrator } else { Role::Reader };
+    let unused = role_lines.into_iter().filter(|(_, user)| !hashes.contains_key(user));
+    let doubtful: Vec<usize> = unused.map(|(number, _)| number).take(DOUBTFUL_MAX).collect();
     let account = |(user, (hash, ignored_lines)): (&str, _)| {
         let stated = roles.get(user).copied();
         let (role, is_role_stated) = (stated.unwrap_or(default), stated.is_some());
-        (user.to_owned(), Account { hash, role, is_role_stated, ignored_lines })
+        let doubtful_lines = if is_role_stated { Vec::new() } else { doubtful.clone() };
+        (user.to_owned(), Account { hash, role, is_role_stated, ignored_lines, doubtful_lines })
     };
     Ok(hashes.into_iter().map(account).collect())
 }
@@ -302,6 +331,28 @@ mod tests {
         ] {
             assert_eq!(roles(&format!("{line}\nAl B:{HASH}\n")), [("Al B".to_owned(), role)], "{line}");
         }
+    }
+
+    #[test]
+    fn a_slip_in_a_role_line_is_noticed_and_promotes_nobody() {
+        let warning =
+            |line: &str| parse(&format!("bob:{HASH}\n{line}\n")).unwrap()["bob"].role_warning("bob");
+        for (line, role) in [
+            ("##apelora-role reader bob", "administrator"),
+            ("#apelora role reader bob", "administrator"),
+            ("#apelora\u{2013}role reader bob", "administrator"),
+            ("#apleora-role reader bob", "administrator"),
+            ("#apelora-role administrator bob # on call", "reader"),
+            ("#apelora-role operator Bob", "reader"),
+        ] {
+            let text = warning(line).unwrap();
+            assert!(
+                text.starts_with(&format!("bob has the role {role} ")) && text.contains("line 2."),
+                "{text}"
+            );
+        }
+        assert_eq!(warning("# Apelora's accounts"), None);
+        assert_eq!(warning("#apelora-role reader bob\n#apelora-role reader gone"), None);
     }
 
     #[test]

@@ -122,6 +122,9 @@ impl UserFile {
     fn list(&self) -> Result<(), CommandError> {
         let accounts = self.read()?;
         for (name, account) in &accounts {
+            if let Some(warning) = account.role_warning(name) {
+                print_message(&format!("warning: {warning}"));
+            }
             for line in &account.ignored_lines {
                 print_message(&format!(
                     "warning: line {line} has no effect, because the first line of {name} counts; \

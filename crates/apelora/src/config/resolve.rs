@@ -130,6 +130,7 @@ impl RawValues {
             let remedy = if is_encoding { "" } else { "; give the path of a readable TOML file" };
             UsageError::new(format_args!("configuration file {path_name}: {e}{remedy}"))
         })?;
+        let text = apelora_text::without_paste_marks(&text);
         let table: toml::Table = text.parse().map_err(|e: toml::de::Error| {
             let position = Position::at(&text, e.span().map_or(0, |span| span.start));
             let problem = match look_alike(&text, position) {
@@ -253,6 +254,7 @@ fn toml_text(setting: &SettingSpec, value: toml::Value) -> Result<String, &'stat
             items.map(|items| items.join(",")).ok_or("has an item that is no string; put each item in quotes")
         }
         toml::Value::Array(_) | toml::Value::Table(_) => Err("is a list; use a single value"),
+        toml::Value::Float(number) if number.fract() == 0.0 => Ok(number.to_string()),
         // As a number, the version 1.110 would be 1.11.
         toml::Value::Float(_) => Err("is a fraction; use a whole number, or put a version in quotes"),
         toml::Value::Datetime(_) => Err("is a date; use a string, an integer, true or false"),

@@ -215,7 +215,8 @@ pub(crate) fn variable_name(name: &str) -> String {
 }
 
 fn assignments(text: &str) -> BTreeMap<String, Assignment> {
-    let table = DeTable::parse(text).map(toml::Spanned::into_inner).unwrap_or_default();
+    let plain = apelora_text::without_paste_marks(text);
+    let table = DeTable::parse(&plain).map(toml::Spanned::into_inner).unwrap_or_default();
     let assignment = |(key, value): (toml::Spanned<_>, toml::Spanned<DeValue<'_>>)| {
         let span = key.span().start..value.span().end;
         let (string, raw) = (value.get_ref().as_str(), text.get(value.span()).unwrap_or_default());

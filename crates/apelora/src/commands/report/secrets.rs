@@ -49,8 +49,10 @@ impl Secrets {
         for path in configurations {
             let text = self.read(&path);
             // Line by line too, so that one mistake does not hide the other lines.
-            let tables =
-                text.lines().chain([text.as_str()]).filter_map(|text| text.parse::<toml::Table>().ok());
+            let tables = text
+                .lines()
+                .chain([text.as_str()])
+                .filter_map(|text| apelora_text::without_paste_marks(text).parse::<toml::Table>().ok());
             for (name, value) in tables.flatten() {
                 self.add_setting(&name, value.as_str().unwrap_or_default());
             }
