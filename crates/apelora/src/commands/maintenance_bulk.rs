@@ -140,7 +140,7 @@ fn read_node_file(client: &Client, file: &Path) -> Result<Vec<String>, CommandEr
     };
     let text =
         text.map_err(|error| CommandError::usage(format_args!("--nodes-from: {}: {error}", file.display())))?;
-    let list = node_list::parse(&text, |name| node::find_uuid(client, name))?;
+    let list = node_list::parse(&apelora_text::without_fences(&text), |name| node::find_uuid(client, name))?;
     if let Some(note) = list.note {
         print_message(&format!("--nodes-from: {}", printable(&note)));
     }
