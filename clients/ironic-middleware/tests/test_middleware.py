@@ -242,3 +242,38 @@ def test_names_of_earlier_releases_keep_working(door, apelora):
     assert apelora.asked[-1][2].endswith("/deletion-begin")
     apelora.mood = "old, refuses"
     assert door.refusal(deletion, "n1").status_code == 403
+
+
+def test_subclasses_of_both_releases_keep_working(door, ironic):
+    seen = []
+
+    class First(middleware.Middleware):
+        def delete(self, request):
+            seen.append("delete")
+            return super().delete(request)
+
+        def patch(self, request, body):
+            seen.append("patch")
+            return super().patch(request, body)
+
+        def maintenance(self, request, path, body):
+            seen.append(path + "")
+            return super().maintenance(request, path=path, body=body)
+
+    class Second(middleware.Middleware):
+        def delete(self, request, node):
+            seen.append(node)
+            return super().delete(request, node)
+
+        def maintenance(self, request, target, body):
+            seen.append(target.node)
+            return super().maintenance(request, target=target, body=body)
+
+    for subclass in (First, Second):
+        for method, path, body in (
+            ("DELETE", "/v1/nodes/n1", b""),
+            ("PATCH", "/v1/nodes/n1", b"[]"),
+            ("PUT", MAINTENANCE, b"{}"),
+        ):
+            assert webob.Request.blank(path, method=method, body=body).get_response(subclass(ironic)).status_code < 300
+    assert seen == ["delete", "patch", MAINTENANCE, "n1", "n1"]

@@ -79,7 +79,7 @@ def test_many_nodes(cli, plain, node, tmp_path):
     plain.api().must(201, "POST", f"/v1/nodes/{nodes[0]}/maintenance", {"type": "hardware_failure", "reason": DISK})
     names = "\n".join(nodes)
     assert set(results(cli(*REMOVE, "--nodes-from", "-", "--reason", POWER, stdin=names)).values()) == {"released"}
-    assert set(results(cli(*REMOVE, *nodes, "--reason", POWER, code=1)).values()) == {"unchanged"}
+    assert set(results(cli(*REMOVE, *nodes, "--reason", POWER)).values()) == {"unchanged"}
     # Where nothing is left, the release was done before.
     assert set(results(cli(*REMOVE, *nodes[1:], "--reason", POWER)).values()) == {"unchanged"}
     assert [flag(plain, name)[0] for name in nodes] == [True, False, False]

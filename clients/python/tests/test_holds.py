@@ -95,6 +95,15 @@ def test_two_teams_release_their_own_references(anna: Operator, ben: Operator) -
     assert anna.everything() == []
 
 
+def test_a_release_can_be_repeated_while_a_node_has_another_hold(anna: Operator) -> None:
+    anna("add", "n1", "--type", "hardware_failure", "--reason", "DIMM")
+    for values in (("--reason", "CHG-2211"), ("--ref", "CHG-7")):
+        anna("add", "n1", "n2", *HOLD, *values)
+        assert anna.change("remove", "n1", "n2", *values) == ["released", "released"]
+        assert anna.change("remove", "n1", "n2", *values) == ["unchanged", "unchanged"]
+    assert anna.change("remove", "--ref", "CHG-7") == []
+
+
 def test_a_release_that_matches_nothing_fails(anna: Operator) -> None:
     anna("add", "n1", "n2", *HOLD, "--ref", "CHG-2211", "--reason", "power")
     for typo in (("--ref", "CHG-221"), ("--reason", "power"), ("--ref", "CHG-2211", "--type", "power_lock")):

@@ -1,5 +1,6 @@
 """The WSGI middleware. Ironic's API loads it with `[api]middleware = apelora`."""
 
+import inspect
 import json
 import logging
 import re
@@ -79,8 +80,7 @@ class Middleware:
 
     def answer(self, request: webob.Request) -> webob.Response | None:
         """Return the answer, or None if Ironic gets the request as it is."""
-        # WSGI keeps the bytes of the path as Latin-1.
-        path = request.environ.get("PATH_INFO", "").encode("latin-1").decode("utf-8", "replace")
+        path = path_of(request)
         target = route(request.method, path)
         if target.route is Route.UNKNOWN:
             if is_malformed(path):
@@ -91,19 +91,23 @@ class Middleware:
         if target.route is Route.GATE:
             return self.gated(request, target)
         if target.route is Route.NODE and request.method == "DELETE":
-            return self.delete(request, target.node)
+            # A subclass may have the first release's `delete(request)`.
+            takes_node = len(inspect.signature(self.delete).parameters) > 1
+            return self.delete(request, target.node) if takes_node else self.delete(request)
         body = read_body(request)
         if body is None:
             return failure(413, "Request body is too large. Please contact the service administrator.")
         if target.route is Route.NODE:
-            return self.patch(request, body, target.node)
+            return self.patch(request, body)
         if target.route is Route.CHANGE:
             if request.method == "PATCH":
                 # Ironic must read the same text as Apelora, whatever charset the client named.
                 request.environ["CONTENT_TYPE"] = "application/json"
             self.gate(request).check_change(target.action, target.node, body if request.method == "PATCH" else b"")
             return None
-        return self.maintenance(request, target, body)
+        # A subclass may have the first release's `maintenance(request, path, body)`.
+        takes_path = list(inspect.signature(self.maintenance).parameters)[1:2] == ["path"]
+        return self.maintenance(request, target.path if takes_path else target, body)
 
     def gate(self, request: webob.Request) -> Gate:
         """Return the checks for a request."""
@@ -135,11 +139,14 @@ class Middleware:
         request.body = json.dumps(ABORT).encode()
         return True
 
-    def maintenance(self, request: webob.Request, target: Destination | str, body: bytes) -> webob.Response | None:
+    def maintenance(
+        self, request: webob.Request, target: Destination | str = "", body: bytes = b"", *, path: str = ""
+    ) -> webob.Response | None:
         """Pass a request to Apelora. If it cannot handle it, Ironic sets the flag, or clears one that is not set.
 
-        A string as `target` is the encoded path at Apelora.
+        A string as `target` is the encoded path at Apelora, and may also be given as `path`.
         """
+        target = path or target
         if isinstance(target, str):
             target = Destination(Route.APELORA, route(request.method, urllib.parse.unquote(target)).node, target)
         path = f"{target.path}?{request.query_string}" if request.query_string else target.path
@@ -193,7 +200,7 @@ class Middleware:
     def patch(self, request: webob.Request, body: bytes, ident: str = "") -> webob.Response | None:
         """Change the maintenance flag through Apelora, and the other fields through Ironic.
 
-        Without `ident`, the node is the last segment of the path.
+        Without `ident`, the node is the one in the path.
         """
         # Ironic must read the same text as `split`, whatever charset the client named.
         request.environ["CONTENT_TYPE"] = "application/json"
@@ -201,7 +208,7 @@ class Middleware:
             flag, others = split(body)
         except InvalidFlagError:
             return failure(400, "The operations on /maintenance must be add or replace, with the value true or false.")
-        self.gate(request).check_change("update_node", ident or request.path_info.rstrip("/").rpartition("/")[2], body)
+        self.gate(request).check_change("update_node", ident or route("PATCH", path_of(request)).node, body)
         if flag is None:
             return None
         found = self.node(request)
@@ -261,6 +268,12 @@ class Middleware:
         asked = webob.Request(dict(request.environ))
         asked.body = json.dumps(operations).encode()
         return asked.get_response(self.ironic)
+
+
+def path_of(request: webob.Request) -> str:
+    """Return the decoded path. WSGI keeps its bytes as Latin-1."""
+    path: str = request.environ.get("PATH_INFO", "")
+    return path.encode("latin-1").decode("utf-8", "replace")
 
 
 def maintenance_of(uuid: str) -> str:

@@ -18,7 +18,7 @@ from openstack import exceptions as sdk_errors
 from osc_lib import exceptions
 from osc_lib.command import command
 
-from . import outcome, selection, times
+from . import earlier, outcome, selection, times
 from .api import SCHEDULED_WINDOW, MaintenanceApi
 from .entry import NodeMaintenanceEntry, quoted
 from .filters import EntryFilter
@@ -455,6 +455,9 @@ class RemoveMaintenance(ChangeMaintenance):
     is_held = False
     """Whether a node has an entry or a planned window that the options do not mean."""
 
+    selected: Sequence[str] = ()
+    """The nodes to change."""
+
     def get_parser(self, prog_name: str) -> argparse.ArgumentParser:
         """Return the parser of the command."""
         parser = super().get_parser(prog_name)
@@ -516,11 +519,12 @@ class RemoveMaintenance(ChangeMaintenance):
         if args.ref and not (args.yes or args.dry_run) and sys.stdin.isatty() and sys.stderr.isatty():
             found = (entry for entry in _of_all_nodes(api, args.ref, args.type) if _is_chosen(entry, args))
             _confirm_if_shared([entry for entry in found if entry.node_name in nodes or entry.node_id in nodes])
+        self.selected = nodes
         return nodes
 
     def _nodes_with_reference(self, api: MaintenanceApi, args: argparse.Namespace) -> list[str]:
         found = _of_all_nodes(api, args.ref, args.type)
-        if not found:
+        if not found and not earlier.has_ended(api, None, args.ref, args.reason, args.type):
             raise exceptions.CommandError(f"{_no_match(args)}. `list --all-nodes` shows the entries")
         return sorted({entry.node_name or entry.node_id for entry in found})
 
@@ -550,8 +554,15 @@ class RemoveMaintenance(ChangeMaintenance):
         return outcome.removed(gone, left, list(refusals.values()))
 
     def failure(self, results: Iterable[str], args: argparse.Namespace) -> str | None:
-        """Say so if a reference or a reason matches on no node. If the nodes are free, it was released before."""
-        return _no_match(args) if self.is_held and not args.all and set(results) == {UNCHANGED} else None
+        """Say so if a reference or a reason has never matched on any node. Free nodes are as they should be."""
+        if args.all or not self.is_held or set(results) != {UNCHANGED}:
+            return None
+        api = _api(self.app)
+        try:
+            has_ended = any(earlier.has_ended(api, node, args.ref, args.reason, args.type) for node in self.selected)
+        except sdk_errors.HttpException as why:
+            return _message(why)
+        return None if has_ended else _no_match(args)
 
 
 def _confirm_if_shared(entries: Sequence[NodeMaintenanceEntry]) -> None:

@@ -68,10 +68,13 @@ impl ServerUrl {
             }
         }
         known.extend(tls.for_driver(engine));
-        if path.contains('@') || fragment.contains('@') {
+        // The name of a database may have both signs. But it has no slash, and does not look like a parameter.
+        if (path.contains('@') && path.matches('/').count() > 1) || fragment.contains('@') {
             return Err(UNENCODED);
         }
-        if host.contains('=') || path.contains('=') {
+        let is_parameter =
+            ["&", ";", "pass", "pwd"].iter().any(|part| path.to_ascii_lowercase().contains(part));
+        if host.contains('=') || (path.contains('=') && is_parameter) {
             return Err("it has an = in the host or the database name; parameters follow a ?");
         }
         let after_ipv6 =
@@ -80,6 +83,9 @@ impl ServerUrl {
             .split_once(':')
             .is_some_and(|(_, port)| !port.is_empty() && port.parse::<u16>().is_err())
         {
+            if path.contains('@') {
+                return Err(UNENCODED);
+            }
             return Err("its port is not a number up to 65535, or the @ after the password is missing");
         }
         let user = login.split(':').next().unwrap_or_default();
@@ -87,7 +93,12 @@ impl ServerUrl {
         let mark = if known.is_empty() { "" } else { "?" };
         Ok(Self {
             for_driver: format!("{base}{mark}{}", known.join("&")),
-            redacted: format!("{user}{at}{host}{path}"),
+            // Host and name may still be the pieces of a password, in a URL without a database.
+            redacted: if path.contains('@') {
+                format!("{user}{at}…")
+            } else {
+                format!("{user}{at}{host}{path}")
+            },
             ignored,
         })
     }
@@ -121,6 +132,8 @@ mod tests {
         for (engine, text, redacted) in [
             (Engine::Postgres, "me:a%2Fb@[::1]:5432/x?options[a]=b&sslmode=require", "me@[::1]:5432/x"),
             (Engine::Postgres, "db/x?user=me@site&password=a@b/c?d", "db/x"),
+            (Engine::Postgres, "me:pw@db/site=a", "me@db/site=a"),
+            (Engine::MariaDb, "me:pw@db:3306/apelora@site", "me@…"),
             (Engine::Postgres, "/x?host=/run/postgresql", "/x"),
             (Engine::Postgres, "me:a@b:c=d@db:/x", "me@db:/x"),
             (Engine::MariaDb, "me@localhost/x?socket=/run/mysqld/mysqld.sock", "me@localhost/x"),

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::api_client;
+use super::earlier_release::Matching;
 use super::entry_text::{describe, describe_all};
 use super::maintenance::{entries_and_windows, if_readable, of_all_nodes, similar_references};
 use super::maintenance_bulk::{self, NodeOutcome, NodeResult};
@@ -21,6 +22,7 @@ use crate::printable::printable;
 use crate::prompt;
 
 const WHAT_TO_GIVE: &str = "give a node and the uuid of its entry, or nodes with --all or --reason, or --ref";
+const ALREADY_RELEASED: &str = "Nothing was changed: these holds have ended before.";
 
 /// Which entries of a node a command releases.
 enum Wanted {
@@ -28,8 +30,8 @@ enum Wanted {
     All,
     /// The entry or planned window with this id.
     Uuid(Uuid),
-    /// The entries and planned windows with these values. Without `reference`, only those that have none.
-    Matching { reference: Option<String>, reason: Option<String>, entry_type: Option<String> },
+    /// The entries and planned windows with these values.
+    Matching(Matching),
 }
 
 impl Wanted {
@@ -37,10 +39,8 @@ impl Wanted {
         match self {
             Self::All => !entry.is_planned(),
             Self::Uuid(uuid) => entry.uuid == uuid.to_string(),
-            Self::Matching { reference, reason, entry_type } => {
-                entry.reference() == reference.as_deref()
-                    && (reason.is_none() || *reason == entry.reason)
-                    && entry_type.as_ref().is_none_or(|wanted| *wanted == entry.entry_type)
+            Self::Matching(values) => {
+                values.includes(entry.reference(), entry.reason.as_deref(), &entry.entry_type)
             }
         }
     }
@@ -77,14 +77,19 @@ pub(super) fn run(args: MaintenanceRemoveArgs, environment: EnvVars) -> Result<(
     let mut nodes: Vec<_> =
         nodes.into_iter().map(|name| super::node::ident(&client, name)).collect::<Result<_, _>>()?;
     let only_named = selection == NodeSelectionArgs::default();
-    if let Some(reference) = &reference {
+    let matching = Matching { reference, reason, entry_type };
+    if let Some(reference) = &matching.reference {
         api_client::block_on(client.require_maintenance_1_1("--ref"))?;
         if nodes.is_empty() && only_named {
-            nodes = nodes_with_reference(&client, reference)?;
+            let rows = api_client::block_on(fleet_entries(&client, reference))?;
+            if rows.is_empty() {
+                return release_again(&client, format, &matching, reference);
+            }
+            nodes = rows.into_iter().map(|row| row.node.name.unwrap_or(row.node.uuid)).collect();
         }
     }
     let wanted = match nodes.as_slice() {
-        _ if reference.is_some() || reason.is_some() => Wanted::Matching { reference, reason, entry_type },
+        _ if matching.reference.is_some() || matching.reason.is_some() => Wanted::Matching(matching),
         [node] if all && only_named && !dry_run => {
             return release_all(&client, format, node, json!({"node": node, "released": "all"}));
         }
@@ -112,19 +117,25 @@ pub(super) fn run(args: MaintenanceRemoveArgs, environment: EnvVars) -> Result<(
         release.apply(&client, node).await
     })?;
     maintenance_bulk::exit(&results)?;
-    // If nothing is left on the nodes, the release was done before. Otherwise it may be mistyped.
-    let has_matched = results.iter().any(|node| node.result != NodeOutcome::Unchanged);
-    let is_done = match release.wanted {
-        Wanted::All => true,
-        Wanted::Uuid(_) => false,
-        Wanted::Matching { .. } => results.iter().all(NodeResult::is_free),
-    };
-    if has_matched || is_done {
+    if results.iter().any(|node| node.result != NodeOutcome::Unchanged) {
         return Ok(());
     }
+    match &release.wanted {
+        Wanted::All => return Ok(()),
+        Wanted::Uuid(_) => {}
+        Wanted::Matching(_) if results.iter().all(NodeResult::is_free) => return Ok(()),
+        Wanted::Matching(matching) => {
+            for node in &nodes {
+                if api_client::block_on(matching.has_ended(&client, Some(node)))? {
+                    print_message(ALREADY_RELEASED);
+                    return Ok(());
+                }
+            }
+        }
+    }
     Err(CommandError::Failed(
-        "nothing matches, so nothing was released. Compare with the holds above: yours is mistyped, or was released \
-         before. A hold with a reference needs --ref"
+        "nothing matches, so nothing was released, and no earlier release is known. Compare with the holds above. A \
+         hold with a reference needs --ref"
             .to_owned(),
     ))
 }
@@ -151,16 +162,20 @@ fn require_nodes(client: &Client, arguments: &[String]) -> Result<(), CommandErr
     )))
 }
 
-/// Finds the nodes that have an entry or a planned window with `reference`.
-fn nodes_with_reference(client: &Client, reference: &str) -> Result<Vec<String>, CommandError> {
-    let rows = api_client::block_on(fleet_entries(client, reference))?;
-    if !rows.is_empty() {
-        return Ok(rows.into_iter().map(|row| row.node.name.unwrap_or(row.node.uuid)).collect());
+/// Ends the release of a reference that no node has.
+fn release_again(
+    client: &Client,
+    format: Format,
+    matching: &Matching,
+    reference: &str,
+) -> Result<(), CommandError> {
+    if api_client::block_on(matching.has_ended(client, None))? {
+        return print(format, ALREADY_RELEASED, &json!([]));
     }
     let hint = similar_references(client, reference)?;
     Err(CommandError::escaped(format_args!(
-        "nothing was released: no hold and no planned window has the reference {reference}. It is mistyped, or was \
-         released before{hint}"
+        "nothing was released: no hold and no planned window has the reference {reference}, and no earlier release is \
+         known{hint}"
     )))
 }
 
@@ -172,7 +187,7 @@ async fn fleet_entries(client: &Client, reference: &str) -> Result<Vec<NodeEntry
 
 /// Asks before a reference ends the holds of several people. One of them may have used it for other work.
 fn confirm_if_shared(client: &Client, wanted: &Wanted, nodes: &[String]) -> Result<(), CommandError> {
-    let Wanted::Matching { reference: Some(reference), .. } = wanted else { return Ok(()) };
+    let Wanted::Matching(Matching { reference: Some(reference), .. }) = wanted else { return Ok(()) };
     let read = async { if_readable(fleet_entries(client, reference).await) };
     let mut rows = api_client::block_on(read)?.unwrap_or_default();
     let is_selected = |row: &NodeEntry| {

@@ -13,6 +13,7 @@ mod config;
 mod db;
 #[cfg(feature = "demo")]
 mod demo;
+mod earlier_release;
 mod entry_text;
 mod evidence_table;
 mod fence;

@@ -68,7 +68,10 @@ impl ClientUser {
         let user = Self::read(environment);
         let Some(name) = variable(environment, "OS_CLOUD") else { return Ok(user?.config(settings)) };
         let warn = |warning: &str| print_message(&format!("warning: {}", printable(warning)));
-        let cloud = clouds::read(&name.to_string_lossy(), environment);
+        let Some(cloud) = clouds::read(&name.to_string_lossy(), environment).transpose() else {
+            warn(&clouds::no_file(environment));
+            return Ok(user?.config(settings));
+        };
         let address = |url: &str| api_address("endpoint", url, true).ok().map(|address| address.to_string());
         let has_login = user.as_ref().is_ok_and(|user| {
             let named = settings.endpoint.as_deref().or(user.variables.endpoint.as_deref());

@@ -255,6 +255,35 @@ fn a_legal_hold_needs_a_reference_and_its_release_a_note() {
 }
 
 #[test]
+fn a_release_can_be_repeated_while_a_node_has_another_hold() {
+    let site = Site::start();
+    site.run("ben", "add n1 --type hardware_failure --reason DIMM", 0);
+    for values in ["--reason CHG-2211", "--ref CHG-7"] {
+        site.run("anna", &format!("add n1 n2 --type operator_hold {values}"), 0);
+        assert_eq!(site.results("anna", &format!("remove n1 n2 {values}"), 0), "released, released");
+        assert_eq!(site.results("anna", &format!("remove n1 n2 {values}"), 0), "unchanged, unchanged");
+        site.run("anna", &format!("remove n1 n2 {values}0"), 1);
+        site.run("anna", &format!("remove n1 n2 {values} --type power_lock"), 1);
+    }
+    assert_eq!(site.results("anna", "remove --ref CHG-7", 0), "");
+    site.run("anna", "remove --ref CHG-70", 1);
+}
+
+#[test]
+fn an_audit_filter_that_can_match_nothing_is_a_warning_in_every_format() {
+    let site = Site::start();
+    for format in ["text", "json", "jsonl", "csv"] {
+        for (filter, words) in [
+            (["--member", "s9", "--limit", "5"], "warning: There is no member 's9'"),
+            (["--from", "2026-03-01", "--until", "2026-03-01"], "warning: No time is"),
+        ] {
+            let output = site.0.run("anna", &[&["audit", "list", "-f", format], &filter[..]].concat());
+            assert!(output.code == 0 && output.err.contains(words), "{output:?}");
+        }
+    }
+}
+
+#[test]
 fn a_release_says_what_still_holds_and_fails_if_it_matches_nothing() {
     let site = Site::start();
     site.run("anna", "add n1 n2 --type operator_hold --reason CHG-2211", 0);

@@ -115,9 +115,8 @@ fn many_nodes_are_held_and_released_by_one_command() {
     let from_input = ["node", "maintenance", "remove", "--nodes-from", "-", "--endpoint", &server.url];
     let released = run_with_input(server.dir.path(), &[&from_input[..], &by_reason].concat(), "n1\nn2");
     assert_eq!((released.code, results(&released)), (0, vec!["n1 released".into(), "n2 released".into()]));
-    // n1 is still held, so the reason could be mistyped.
     let again = with("remove", &["n1", "n2"], &by_reason);
-    assert_eq!((again.code, results(&again)), (1, vec!["n1 unchanged".into(), "n2 unchanged".into()]));
+    assert_eq!((again.code, results(&again)), (0, vec!["n1 unchanged".into(), "n2 unchanged".into()]));
     let held = || server.ok(&["node", "list", "--maintenance", "--fields", "name"]).out;
     assert_eq!(held(), "name\nn1\nn3\n");
 
@@ -252,4 +251,35 @@ fn uuids_and_times_may_have_their_usual_spellings() {
     server.ok(&["node", "create", "--driver", "fake-hardware", "--name", "plain"]);
     crate::members::sql(&server, &format!("UPDATE nodes SET uuid = '{typed}' WHERE name = 'plain'"));
     assert_eq!(server.ok(&["node", "show", typed, "-f", "json"]).json()["name"], "plain");
+}
+
+#[test]
+fn a_repeated_release_is_found_in_the_history_if_the_audit_trail_is_hidden() {
+    let dir = crate::command::folder();
+    let policy = dir.path().join("policy.yaml");
+    std::fs::write(&policy, "\"apelora:audit:get\": \"!\"\n").unwrap();
+    let site = crate::work::Operators::start_with(&["--policy-file", policy.to_str().unwrap()]);
+    let code = |line: &str| site.run("anna", &line.split(' ').collect::<Vec<_>>()).code;
+    assert_eq!(code("node create --driver fake-hardware --name n9"), 0);
+    assert_eq!(code("audit list"), 1);
+    for (line, expected) in [
+        ("add n9 --type hardware_failure --reason disk", 0),
+        ("add n9 --type operator_hold --reason (a):b", 0),
+        ("remove n9 --reason (a):b", 0),
+        ("remove n9 --reason (a):b --type operator_hold", 0),
+        ("remove n9 --reason (a)", 1),
+    ] {
+        assert_eq!(code(&format!("node maintenance {line}")), expected, "{line}");
+    }
+}
+
+#[test]
+fn os_cloud_without_any_file_is_left_out() {
+    let server = server();
+    let shell = [("OS_CLOUD", "lab"), ("OS_AUTH_TYPE", "none"), ("OS_ENDPOINT", &server.url)];
+    let listed = crate::command::run(server.dir.path(), &shell, &["node", "list"]);
+    assert!(
+        listed.code == 0 && listed.out.contains("n1") && listed.err.contains("no clouds.yaml"),
+        "{listed:?}"
+    );
 }

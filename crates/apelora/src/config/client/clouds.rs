@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use apelora_client::{Auth, OpenStackEnv, parse_openstack_env};
 use apelora_text::yaml::{self, Yaml, YamlLimits, YamlProblem, YamlValue};
-use apelora_text::{Position, look_alike};
 
 use crate::config::installed::variable;
 use crate::config::resolve::truth;
@@ -60,20 +59,17 @@ struct Cloud {
     warnings: Vec<String>,
 }
 
-/// Returns the cloud `name`, and a warning for everything that is left out.
+/// Returns the cloud `name`, and a warning for everything that is left out. `None` if there is no `clouds.yaml`.
 ///
 /// # Errors
 /// Fails if there is no such cloud, or it is incomplete. The message quotes no secret.
-pub(super) fn read(name: &str, environment: &Environment) -> Result<(OpenStackEnv, Vec<String>), String> {
+pub(super) fn read(
+    name: &str,
+    environment: &Environment,
+) -> Result<Option<(OpenStackEnv, Vec<String>)>, String> {
     let mut cloud = Cloud::default();
     let Some((path, file)) = cloud.find_file("clouds", "OS_CLIENT_CONFIG_FILE", environment)? else {
-        let folders: Vec<_> =
-            folders(environment).iter().map(|folder| folder.display().to_string()).collect();
-        return Err(format!(
-            "OS_CLOUD is set, but there is no clouds.yaml in {}; name the file in OS_CLIENT_CONFIG_FILE, or unset \
-             OS_CLOUD",
-            folders.join(", ")
-        ));
+        return Ok(None);
     };
     let secure = cloud.find_file("secure", "OS_CLIENT_SECURE_FILE", environment)?.and_then(|(_, file)| file);
     let clouds: Vec<_> =
@@ -102,12 +98,22 @@ pub(super) fn read(name: &str, environment: &Environment) -> Result<(OpenStackEn
     }
     match cloud.choose_region(&entries, environment).and_then(|()| cloud.variables(environment)) {
         Ok(variables) => {
-            Ok((variables, cloud.warnings.iter().map(|text| format!("{origin}: {text}")).collect()))
+            Ok(Some((variables, cloud.warnings.iter().map(|text| format!("{origin}: {text}")).collect())))
         }
         Err(problem) => {
             Err(format!("{origin}: {}", [vec![problem], cloud.warnings].concat().join("; also, ")))
         }
     }
+}
+
+/// The warning for a shell that has `OS_CLOUD` and no file.
+pub(super) fn no_file(environment: &Environment) -> String {
+    let folders: Vec<_> = folders(environment).iter().map(|folder| folder.display().to_string()).collect();
+    format!(
+        "OS_CLOUD is not used, because there is no clouds.yaml in {}; name the file in OS_CLIENT_CONFIG_FILE, or unset \
+         OS_CLOUD",
+        folders.join(", ")
+    )
 }
 
 impl Cloud {
@@ -261,7 +267,7 @@ fn folders(environment: &Environment) -> Vec<PathBuf> {
 }
 
 fn parse(path: &Path, text: &str) -> Result<Option<Arc<Yaml>>, String> {
-    yaml::parse(text, LIMITS).map_err(|(line, problem)| {
+    yaml::parse(&yaml::with_space_indent(text), LIMITS).map_err(|(line, problem)| {
         let problem = match &problem {
             YamlProblem::Syntax(reason) => reason,
             YamlProblem::SeveralDocuments => "a second document begins; remove the line ---",
@@ -269,10 +275,7 @@ fn parse(path: &Path, text: &str) -> Result<Option<Arc<Yaml>>, String> {
             YamlProblem::Tag(_) => "a value begins with !; put it in quotes",
             YamlProblem::TooNested | YamlProblem::TooManyValues => "there are too many values or levels",
         };
-        // After a colon, a no-break space makes the next line look wrong.
-        let before = look_alike(text, Position { line: line.saturating_sub(1), character: 1 });
-        let hint = before.map(|found| format!(" ({found})")).unwrap_or_default();
-        format!("OS_CLOUD: {}, line {line} is not valid YAML: {problem}{hint}", path.display())
+        format!("OS_CLOUD: {}, line {line} is not valid YAML: {problem}", path.display())
     })
 }
 
@@ -318,6 +321,7 @@ mod tests {
         }
         let shell = shell.iter().map(|(name, value)| (name.into(), value.into()));
         read("lab", &shell.chain([("HOME".into(), home.path().into())]).collect::<Vec<_>>())
+            .map(Option::unwrap)
     }
 
     #[test]
@@ -383,10 +387,6 @@ mod tests {
     fn an_error_names_its_cause_and_no_secret() {
         for (file, words) in [
             ("clouds: {a: {}, b: {}}", "has no cloud 'lab'; it has a, b"),
-            (
-                "clouds:\n  lab:\n    auth_type:\u{a0}none\n    cacert: x\n",
-                "character 15 is a no-break space",
-            ),
             ("", "it has none below `clouds:`"),
             ("clouds: {lab: {auth_type: none}}", "it names no server"),
             ("clouds: {lab: {auth_type: http_basic, auth: {password: hunter2}}}", "username: not set"),
@@ -398,5 +398,11 @@ mod tests {
         }
         let error = lab(&[], &[("OS_CLIENT_CONFIG_FILE", "/nonexistent.yaml")]).unwrap_err();
         assert!(error.contains("/nonexistent.yaml cannot be read"), "{error}");
+    }
+
+    #[test]
+    fn a_file_from_a_chat_is_read() {
+        let pasted = "```yaml\nclouds:\n\tlab:\n\t\tauth_type:\u{a0}none\n\t\tendpoint: http://h\n```\n";
+        assert_eq!(lab(&[("clouds.yaml", pasted)], &[]).unwrap().0.endpoint.as_deref(), Some("http://h"));
     }
 }
