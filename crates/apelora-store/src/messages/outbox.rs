@@ -143,7 +143,9 @@ pub(super) fn is_due(engine: Engine, clock_offset: i64) -> SimpleExpr {
     let pause = Func::coalesce([Expr::col("pause"), micros(PAUSE_MAX).into()]);
     let length: Expr = Expr::case(is_set("claimed"), micros(CLAIM_MAX)).finally(pause).into();
     let is_clock_set_back = Expr::col("due_at").gt(now().add(length).add(micros(CLOCK_TOLERANCE)));
-    let is_called = is_set("has_new_call").and(is_set("claimed").or(is_set("is_pause_asked")).not());
+    // An older program does not store whether the target has asked for its pause.
+    let is_own_pause = Expr::col("is_pause_asked").is(Expr::custom_keyword("FALSE"));
+    let is_called = is_set("has_new_call").and(is_own_pause).and(is_set("claimed").not());
     Expr::col("due_at").lte(now()).or(is_clock_set_back).or(is_called)
 }
 

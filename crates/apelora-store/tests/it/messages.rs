@@ -233,6 +233,20 @@ async fn a_call_ends_a_pause_once_but_no_claim_and_none_that_the_target_has_aske
 }
 
 #[tokio::test]
+async fn a_call_ends_no_pause_of_an_older_program() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let a = add_target(&store, "a", true).await;
+        queue(&store, &[&a], &["first"]).await;
+        store.record_attempt(&claim(&store, &a).await.unwrap(), &failed()).await.unwrap();
+        lab.sql("UPDATE apelora_target SET pause = NULL, is_pause_asked = NULL").await;
+        queue(&store, &[&a], &["call"]).await;
+        assert_eq!(claim(&store, &a).await, None);
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_clock_that_is_set_back_lengthens_no_pause_and_no_claim() {
     on_every_engine(|lab| async move {
         let store = lab.store().await;
