@@ -198,9 +198,13 @@ def bad_targets(stack: Stack, _work: pathlib.Path) -> None:
         own = ("target.added", "target.test")
         return [request.headers["webhook-id"] for request in webhook.accepted if verified(request)["type"] not in own]
 
-    # `good` was added last, so the others may have got more messages before.
+    # A call goes first at a target that has just failed, unless the target's test has passed before.
+    calls = {request.headers["webhook-id"] for request in good.accepted if request.json["data"]["needs_person"]}
+    calls_first = sorted(ids(good), key=lambda each: each not in calls)
     for name, webhook in {**bad, "endless": endless}.items():
-        equal(ids(webhook)[-len(ids(good)) :], ids(good), f"the messages of {name}")
+        # `good` was added last, so the others may have got more messages before.
+        got = [each for each in ids(webhook) if each in ids(good)]
+        assert got == ids(good) or (name in bad and got == calls_first), f"{name} got {got}, good got {ids(good)}"
         equal(types(webhook).count("target.added"), 1, f"greetings of {name}")
 
 
