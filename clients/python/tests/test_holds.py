@@ -1,5 +1,6 @@
 """Two operators with references, locks, windows and legal holds, against a running server."""
 
+import datetime
 import pathlib
 import time
 from collections.abc import Iterator
@@ -241,5 +242,7 @@ def test_a_window_is_moved_by_its_author(anna: Operator, ben: Operator) -> None:
     assert {row["Node"]: (row["From"], row["Until"]) for row in anna("list", "--planned")} == {
         node: ("2090-01-14T21:00:00+00:00", f"2090-01-15T0{hour}:00:00+00:00") for node, hour in (("n1", 3), ("n2", 1))
     }
-    for start in ("2020-01-14T21:00Z", "1d", "20:00 UTC"):
+    # A time of day that has just passed is refused for another reason, before any node is read.
+    later = datetime.datetime.now(datetime.UTC) + datetime.timedelta(hours=3)
+    for start in ("2020-01-14T21:00Z", "1d", f"{later:%H:%M} UTC"):
         assert anna.change("move", "n1", "n2", "--from", start, code=1) == ["refused", "refused"]
