@@ -1,6 +1,6 @@
 //! Overlooks what a copy from a chat or a web page adds to a file, where that has only one meaning.
 //!
-//! Each function writes spaces over those bytes. All others keep their offsets, so a file can be edited in place.
+//! The added bytes become spaces. Every other byte keeps its offset, so a file can be edited in place.
 
 /// The spaces that a word processor or a web page puts between words.
 pub(crate) const NO_BREAK_SPACES: [char; 3] = ['\u{a0}', '\u{2007}', '\u{202f}'];

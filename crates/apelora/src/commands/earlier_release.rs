@@ -4,7 +4,7 @@ use apelora_client::api::AuditRow;
 use apelora_client::{AuditCursor, AuditSearch, Client, ClientError};
 use apelora_maintenance::MaintenanceAction;
 
-/// The values that the holds of a release have. Without `reference`, they have none.
+/// Selects the holds to release. Without `reference`, it selects only holds that have no reference.
 pub(super) struct Matching {
     pub(super) reference: Option<String>,
     pub(super) reason: Option<String>,
