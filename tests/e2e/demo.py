@@ -10,13 +10,13 @@ from harness import APELORA, Api, clean_environment
 class Demo:
     """A running demo."""
 
-    def __init__(self, program=APELORA):
-        self.program = program
+    def __init__(self, program=APELORA, options=()):
+        self.program, self.options = program, options
 
     def __enter__(self):
         self.environment = clean_environment()
-        self.process = subprocess.Popen([self.program, 'demo', '--listen', '127.0.0.1:0'], env=self.environment, text=True,
-                                        stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
+        self.process = subprocess.Popen([self.program, 'demo', '--listen', '127.0.0.1:0', *self.options], env=self.environment,
+                                        text=True, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
         self.url = re.search(r'http://[0-9.:]+', next(self.process.stdout))[0]
         self.port = self.url.rsplit(':', 1)[1]
         threading.Thread(target=self.process.stdout.read, daemon=True).start()

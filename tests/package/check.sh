@@ -91,6 +91,13 @@ verifies() {
 # The threshold is ten times the exposure that the review prints: 0 is best.
 reviewed() { in_root systemd-analyze security --offline=true --no-pager --threshold="$2" "${units[$1]}"; }
 
+monitoring_files_are_installed() {
+  local file
+  for file in alerts.yml grafana.json; do
+    cmp "$here/../../docs/$file" "$root/usr/share/doc/apelora/$file" || return 1
+  done
+}
+
 manual_and_completions() {
   local page
   for page in apelora apelora-server apelora-worker apelora-bmc-check apelora-db-restored; do
@@ -298,6 +305,7 @@ report "the units are sound" verifies
 report "the server's unit passes the security review" reviewed 0 15
 report "the worker's unit passes the security review" reviewed 1 16
 report "manual pages and completions are there" manual_and_completions
+report "the alert rules and the dashboard are there" monitoring_files_are_installed
 report "apelora db upgrade makes the schema" upgrade_makes_the_schema
 report "the system boots" boots
 report "the first page of docs/install.md holds word by word" first_page_holds
