@@ -75,6 +75,11 @@ impl AuditRow {
         self.user_name.as_deref().unwrap_or(&self.user)
     }
 
+    /// Whether a person or a program acted, and not Apelora itself.
+    pub fn is_by_person(&self) -> bool {
+        !self.user.starts_with("system:") && self.user != apelora_maintenance::CONDUCTOR
+    }
+
     /// Returns the maintenance entries that the row is about: one, or all that ended with a node or refused a request.
     pub fn entries(&self) -> impl Iterator<Item = &Value> {
         let field = |name: &str| self.evidence.as_ref()?.get(name);

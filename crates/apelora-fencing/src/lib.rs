@@ -42,6 +42,7 @@ pub mod memory_store;
 pub mod move_back;
 pub mod network_lease;
 mod open_enum;
+pub mod outage;
 mod power_off;
 pub mod proof;
 pub mod proof_kind;

@@ -123,6 +123,11 @@ impl Instance {
         self.autostart.unwrap_or(self.was_running)
     }
 
+    /// The ordinary memory that a plan books for the instance if it starts it, in bytes.
+    pub fn booked_memory(&self) -> u64 {
+        Demand::of(self, true).expected
+    }
+
     /// Whether both instances must be on the same member, because they use the same volume.
     pub fn shares_volume_with(&self, other: &Self) -> bool {
         self.volumes.iter().any(|volume| other.volumes.contains(volume))
@@ -139,15 +144,17 @@ impl Instance {
 }
 
 /// A member's `scheduler.instance` setting: which instances it may be chosen for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Scheduler {
-    /// Any instance.
-    #[default]
-    All,
     /// Only instances that were created in one of the member's cluster groups.
     Group,
     /// None.
     Manual,
+    /// Any instance.
+    #[default]
+    #[serde(other)]
+    All,
 }
 
 impl Scheduler {
@@ -162,7 +169,7 @@ impl Scheduler {
 }
 
 /// The capacity of a member that may take over instances.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MemberCapacity {
     /// The member.
     pub member: MemberName,
@@ -181,7 +188,7 @@ pub struct MemberCapacity {
 }
 
 /// The memory that a member has left, in bytes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FreeMemory {
     /// Ordinary memory. The page cache counts as free.
     pub ordinary: u64,
@@ -190,14 +197,17 @@ pub struct FreeMemory {
 }
 
 /// What the cluster can take, and the rules that limit where an instance may go.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Capacity {
     /// All members.
     pub members: Vec<MemberCapacity>,
     /// `restricted.cluster.groups` of each project that is limited to certain cluster groups.
     pub project_groups: BTreeMap<String, Vec<String>>,
     /// How long before this reading the oldest figure of free memory was requested. A slow member gives an old one.
+    #[serde(skip)]
     pub memory_age: Duration,
+    /// The memory of each member that has reported it, in bytes. It is for display only.
+    pub total_memory: BTreeMap<MemberName, u64>,
 }
 
 /// Why an instance is not moved.
@@ -339,6 +349,8 @@ pub struct Targets<'a> {
     /// The room on each of `members`.
     rooms: Vec<Room>,
     project_groups: &'a BTreeMap<String, Vec<String>>,
+    /// How many placements a plan may try while it rearranges virtual machines.
+    search_steps: u32,
 }
 
 impl<'a> Targets<'a> {
@@ -351,7 +363,7 @@ impl<'a> Targets<'a> {
         let room =
             |member: &'a MemberCapacity| Some((member, Room::new(member, instances_on(&member.member)?)));
         let (members, rooms) = members.into_iter().filter_map(room).unzip();
-        Self { members, rooms, project_groups: &capacity.project_groups }
+        Self { members, rooms, project_groups: &capacity.project_groups, search_steps: packing::SEARCH_STEPS }
     }
 
     /// Books the memory of an instance that `member` is about to start.
@@ -387,7 +399,8 @@ impl<'a> Targets<'a> {
             }
         }
         let (groups, units): (Vec<_>, Vec<_>) = placeable.into_iter().unzip();
-        for (group, target) in groups.into_iter().zip(packing::place(&units, &self.rooms)) {
+        for (group, target) in groups.into_iter().zip(packing::place(&units, &self.rooms, self.search_steps))
+        {
             let Some(target) = target.map(|index| &self.members[index].member) else { continue };
             for index in group {
                 let plan = if requests[index].start { RestartPlan::Restart } else { RestartPlan::Move };
@@ -395,6 +408,27 @@ impl<'a> Targets<'a> {
             }
         }
         plans
+    }
+
+    /// Returns how much more memory every member can use before one of `requests` finds no room, in bytes.
+    ///
+    /// Returns `None` if `limit` is not enough for that. Nothing is rearranged, so a real plan may need less room.
+    pub fn headroom(&self, requests: &[Request<'_>], limit: u64) -> Option<u64> {
+        const PRECISION: u64 = 64 << 20;
+        let fits = |growth: u64| {
+            let rooms = self.rooms.iter().map(|room| room.after_growth(growth)).collect();
+            let plans = Self { rooms, search_steps: 0, ..self.clone() }.plan(requests);
+            !plans.contains(&RestartPlan::Stay(StayReason::NoRoom))
+        };
+        if fits(limit) {
+            return None;
+        }
+        let (mut enough, mut too_much) = (0, limit.div_ceil(PRECISION));
+        while too_much - enough > 1 {
+            let middle = enough.midpoint(too_much);
+            *(if fits(middle * PRECISION) { &mut enough } else { &mut too_much }) = middle;
+        }
+        Some(enough * PRECISION)
     }
 
     /// Returns the indices of the members that may take all of `requests`, whatever their free memory.

@@ -18,7 +18,7 @@ use crate::ids::{MemberName, RecordId};
 use crate::network_lease::{NetworkLeaseStatus, ValveGap};
 use crate::proof::PowerState;
 use crate::recovery::RestartStep;
-use crate::restart_plan::{PlanKind, StayReason};
+use crate::restart_plan::{Capacity, PlanKind, StayReason};
 use crate::{OpenEnum, ReasonCode};
 
 /// The status document, which the leader publishes in the database.
@@ -47,6 +47,9 @@ pub struct StatusDocument<W = World> {
     /// Why the worker cannot use the roster of the network lease, as a sentence with the remedy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roster_problem: Option<String>,
+    /// The latest reading of what the members can take; `None` before the first, or if the leader is too old.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<Capacity>,
 }
 
 /// The latest pass.
@@ -167,6 +170,18 @@ pub struct MemberStatus {
     /// Its network lease; `None` while that is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_lease: Option<NetworkLeaseStatus>,
+    /// The instances that have not returned to it after a recovery; `None` unless it runs, and there are some.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub away: Option<AwayInstances>,
+}
+
+/// The instances that recoveries took from a member that is back.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AwayInstances {
+    /// Their names for people.
+    pub names: Vec<String>,
+    /// Whether the member has returned within the last week.
+    pub is_recent: bool,
 }
 
 /// The result of one guard.

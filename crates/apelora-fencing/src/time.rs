@@ -70,6 +70,20 @@ pub fn format_duration(duration: Duration) -> String {
     }
 }
 
+/// Formats a number of seconds in two units, rounded up: `48 s`, `3 min 5 s`, `2 h 10 min`, `3 days 4 h`.
+pub fn format_downtime(secs: u64) -> String {
+    let (total, per_large, large, small) = match secs {
+        0..120 => return format!("{secs} s"),
+        120..3_600 => (secs, 60, "min", "s"),
+        3_600..172_800 => (secs.div_ceil(60), 60, "h", "min"),
+        _ => (secs.div_ceil(3_600), 24, "days", "h"),
+    };
+    match (total / per_large, total % per_large) {
+        (whole, 0) => format!("{whole} {large}"),
+        (whole, rest) => format!("{whole} {large} {rest} {small}"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -80,6 +94,12 @@ mod tests {
         let month = Duration::from_secs(30 * 86_400);
         assert_eq!(now.since(now.earlier(month)), month);
         assert_eq!(now.earlier(month).since_boot(), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_downtime_is_never_rounded_down() {
+        let texts = [119, 120, 185, 3_601, 7_199, 172_801].map(format_downtime);
+        assert_eq!(texts, ["119 s", "2 min", "3 min 5 s", "1 h 1 min", "2 h", "2 days 1 h"]);
     }
 
     #[test]

@@ -51,13 +51,13 @@ pub use deadline::with_deadline;
 pub use error::{ChangeError, Conflict, ConnectError, DatabaseMessage, Outage, StoreError, Unstorable};
 pub use leader::{
     ConfirmedOff, CreatedNode, DatabaseSite, EvidenceRow, FenceRecord, LeaderConfig, LeaderHandle,
-    LeaseState, MemberDetails, MemberNode, OffConfirmation, OperatorWriteError, PastState, ProofDetails,
-    ProofQuery, RecordQuery, StatusRow, StoredCheck, StoredInstance, StoredRecovery, TakenShutdownLock,
-    Warning, WriteResult,
+    LeaseState, MemberDetails, MemberNode, OffConfirmation, OpenOutages, OperatorWriteError, PastState,
+    ProofDetails, ProofQuery, RecordQuery, StatusRow, StoredCheck, StoredInstance, StoredRecovery,
+    TakenShutdownLock, Warning, WriteResult,
 };
 pub use messages::{
-    Announcement, AnnouncerState, AttemptResult, Claim, QueuedMessage, StoredHoldEvent, StoredTarget,
-    TargetSettings, WaitingMessage,
+    Announcement, AnnouncerState, AttemptResult, Claim, Delivery, QueuedMessage, StoredHoldEvent,
+    StoredTarget, TargetSettings, WaitingMessage,
 };
 pub use node_change::{ChangedNode, LockedRow, NodeChange};
 pub use node_column::{CellKind, NodeColumn, TextLimit, UnknownColumn};

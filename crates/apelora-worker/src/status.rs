@@ -42,7 +42,7 @@ pub(crate) fn change_key(status: &StatusDocument) -> String {
         let reasons: Vec<_> = member.guards.iter().map(|guard| &guard.reason).collect();
         let check = member.check.as_ref().map(|check| (&check.reason, &check.detail));
         let power = member.power.as_ref().map(|power| &power.state);
-        let _ = write!(change_key, "{:?} {:?} ", member.forecast, member.network_lease);
+        let _ = write!(change_key, "{:?} {:?} {:?} ", member.forecast, member.network_lease, member.away);
         // During a failure, the condition's sentence counts seconds, so the key changes with every pass.
         let condition = member.condition.as_ref().map(|condition| &condition.sentence);
         let _ = write!(

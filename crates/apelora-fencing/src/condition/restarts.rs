@@ -9,6 +9,8 @@ use crate::status::{Activity, InstanceStatus};
 /// Counts a failed member's instances by the state of their restart.
 #[derive(Debug, Default)]
 pub(super) struct RestartSummary<'a> {
+    /// The number of all its instances.
+    total: usize,
     /// The number of instances that should be restarted on another member.
     to_restart: usize,
     /// The number of instances that have been restarted on another member.
@@ -28,7 +30,7 @@ pub(super) struct RestartSummary<'a> {
 
 impl<'a> RestartSummary<'a> {
     pub(super) fn from_instances(instances: &'a [InstanceStatus]) -> Self {
-        let mut restarts = Self::default();
+        let mut restarts = Self { total: instances.len(), ..Self::default() };
         for instance in instances {
             restarts.add(instance);
         }
@@ -126,7 +128,10 @@ impl<'a> RestartSummary<'a> {
     }
 
     fn describe_count(&self) -> String {
+        let has_others = self.total > self.to_restart;
         match (self.restarted, self.to_restart) {
+            (1, 1) if has_others => "one instance runs elsewhere".to_owned(),
+            (all, to_restart) if all == to_restart && has_others => format!("{all} instances run elsewhere"),
             (1, 1) => "its instance runs elsewhere".to_owned(),
             (0, 1) => "its instance does not run yet".to_owned(),
             (0, to_restart) => format!("none of its {to_restart} instances runs yet"),

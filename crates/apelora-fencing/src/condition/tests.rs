@@ -382,7 +382,7 @@ fn a_member_that_is_off() {
         &tied,
         ProvenOff,
         false,
-        "proven off 40 s ago, its 2 instances run elsewhere, 1 more cannot",
+        "proven off 40 s ago, 2 instances run elsewhere, 1 more cannot",
     );
 
     let mut waits = more;

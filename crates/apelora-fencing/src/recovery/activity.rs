@@ -1,5 +1,6 @@
 //! Tells from the inventory what each instance is doing, and whether the inventory is fresh.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::Recovery;
@@ -11,6 +12,7 @@ use crate::OpenEnum;
 use crate::cluster_view::ListedStatus;
 use crate::forecast::Doubt;
 use crate::ids::MemberName;
+use crate::outage::{InstanceSample, RunState};
 use crate::restart_plan::PlanKind;
 use crate::status::{Activity, InstanceStatus};
 use crate::stored_rows::ProofRow;
@@ -144,6 +146,47 @@ impl Recovery {
             (true, true) => Activity::Down,
             (true, false) => Activity::Unknown,
         }
+    }
+
+    /// Says for each instance whether it runs, sorted by id.
+    pub(crate) fn instance_samples(&self, now: BootTime, supervisor: &Supervisor) -> Vec<InstanceSample> {
+        let sample = |(id, entry): (&InstanceId, &Entry)| {
+            let (member, age) = (entry.member()?, |at| now.since(at));
+            let has_run = entry.settings.as_ref().is_some_and(|settings| settings.is_running);
+            let state = match self.activity(supervisor, id, (entry, member)) {
+                Activity::Running => RunState::Running(entry.running_since.map(age).unwrap_or_default()),
+                // This includes an instance that an evacuation has stopped.
+                _ if entry.unwanted_stop().is_some() => RunState::Interrupted(entry.seen_running_at.map(age)),
+                Activity::Stopped => RunState::Stopped,
+                Activity::Error => RunState::Interrupted(entry.seen_running_at.map(age)),
+                Activity::Down | Activity::Unknown if has_run => RunState::Unseen,
+                Activity::Down | Activity::Unknown => RunState::Waiting,
+            };
+            Some(InstanceSample { id: id.clone(), member: member.clone(), state })
+        };
+        self.inventory.entries().filter_map(sample).collect()
+    }
+
+    /// Returns the instances that recoveries took from `member`, and that are still where a recovery put them.
+    pub(crate) fn instances_away(&self, member: &MemberName) -> BTreeSet<&InstanceId> {
+        let is_away = |key: &RestartKey, left_at: BootTime| {
+            let Some(location) = self.inventory.entry(&key.instance).and_then(Entry::member) else {
+                return false;
+            };
+            let moves =
+                || self.restarts_of(&key.instance).map(|(_, other)| other).filter(|other| other.row.moved);
+            let latest = moves().max_by_key(|other| other.ended_at);
+            // It is at home if an earlier failure took it from the member that has it now.
+            let is_at_home = moves().any(|other| other.row.member == *location && other.ended_at < left_at);
+            location != member
+                && !is_at_home
+                && latest.is_some_and(|it| it.row.target.as_ref() == Some(location))
+        };
+        let own = self
+            .restarts
+            .iter()
+            .filter(|(key, it)| key.member == *member && it.row.step == RestartStep::Done);
+        own.filter(|(key, restart)| is_away(key, restart.ended_at)).map(|(key, _)| &key.instance).collect()
     }
 
     /// How long the starts of `member` take with their delays.

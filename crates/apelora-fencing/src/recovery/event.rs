@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::row::{RecoveryRow, StoredRestart};
+use crate::foreign_text::quotable;
 use crate::ids::{Incarnation, MemberName, Ticket};
 use crate::restart_plan::{Capacity, Instance};
 use crate::write::{LockTakeover, Write};
@@ -23,6 +24,14 @@ impl InstanceId {
     /// Creates the id of the instance `name` in `project`.
     pub fn new(project: &str, name: &str) -> Self {
         Self { project: project.into(), name: name.into() }
+    }
+
+    /// The instance's name for people. It includes the project, unless that is `default`.
+    pub fn label(project: &str, name: &str) -> String {
+        match project {
+            "default" => quotable(name),
+            project => quotable(&format!("{project}/{name}")),
+        }
     }
 }
 

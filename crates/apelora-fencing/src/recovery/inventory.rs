@@ -53,6 +53,10 @@ pub(super) struct Entry {
     stop: Option<Stop>,
     /// When it last ran.
     ran_at: Option<BootTime>,
+    /// When the latest answer that showed it running was requested. Unlike `ran_at`, it is never a guess.
+    pub(super) seen_running_at: Option<BootTime>,
+    /// When the first of the answers arrived that have shown it running on its member since.
+    pub(super) running_since: Option<BootTime>,
     /// Whether the settings have changed and were not read again since. A start often follows a creation or a move.
     pub(super) is_changing: bool,
 }
@@ -135,6 +139,11 @@ impl Inventory {
             let stop = std::mem::take(&mut instance.awaits_start).then(|| Stop::resumed(&instance));
             self.entries.insert(id, Entry { settings: Some(Arc::new(instance)), stop, ..Entry::default() });
         }
+    }
+
+    /// Returns all instances, sorted by id.
+    pub(super) fn entries(&self) -> impl Iterator<Item = (&InstanceId, &Entry)> {
+        self.entries.iter()
     }
 
     pub(super) fn entry(&self, id: &InstanceId) -> Option<&Entry> {
@@ -296,6 +305,10 @@ impl Inventory {
         }
         let was_awaited = entry.unwanted_stop().is_some();
         entry.follow_stop(cx, requested_at, &listed);
+        let runs = listed.state == InstanceState::Running;
+        let since = entry.running_since.filter(|_| entry.member() == Some(&listed.member));
+        entry.running_since = runs.then(|| since.unwrap_or(now));
+        entry.seen_running_at = runs.then_some(requested_at).or(entry.seen_running_at);
         if entry.unwanted_stop().is_some() != was_awaited {
             self.unsaved.insert(listed.member.clone());
         }

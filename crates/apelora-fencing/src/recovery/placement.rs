@@ -71,6 +71,11 @@ impl CapacityCache {
 }
 
 impl Recovery {
+    /// The latest reading of what the members can take.
+    pub(crate) fn capacity(&self) -> Option<&Capacity> {
+        self.capacity.latest.as_ref().map(|(_, capacity)| capacity)
+    }
+
     /// Whether the plans assume that `member` has room, because its free memory is unknown.
     pub(crate) fn is_room_assumed(&self, member: &MemberName) -> bool {
         let mut members = self.capacity.latest.iter().flat_map(|(_, capacity)| &capacity.members);

@@ -18,7 +18,7 @@ use crate::status::Health;
 /// The memory booked for a running instance without a limit, so that such instances are spread too.
 const NOMINAL_MEMORY: u64 = 256 << 20;
 /// How many placements one plan may try while it rearranges virtual machines.
-const SEARCH_STEPS: u32 = 20_000;
+pub(super) const SEARCH_STEPS: u32 = 20_000;
 
 /// The memory that instances take on their target, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -26,7 +26,7 @@ pub(super) struct Demand {
     /// The memory without which they cannot start.
     required: FreeMemory,
     /// The ordinary memory that they are expected to use.
-    expected: u64,
+    pub(super) expected: u64,
     instances: usize,
 }
 
@@ -75,6 +75,12 @@ impl Room {
 
     pub(super) const fn book(&mut self, demand: &Demand) {
         self.booked = self.booked.plus(*demand);
+    }
+
+    /// Returns this room after its member has used `bytes` more of its ordinary memory.
+    pub(super) fn after_growth(mut self, bytes: u64) -> Self {
+        self.free.iter_mut().for_each(|free| free.ordinary = free.ordinary.saturating_sub(bytes));
+        self
     }
 
     fn fits(&self, demand: &Demand) -> bool {
@@ -129,14 +135,13 @@ impl Unit {
 }
 
 /// Returns the index of each unit's room; `None` for a unit that fits nowhere.
-pub(super) fn place(units: &[Unit], empty_rooms: &[Room]) -> Vec<Option<usize>> {
+pub(super) fn place(units: &[Unit], empty_rooms: &[Room], mut steps: u32) -> Vec<Option<usize>> {
     let mut order: Vec<_> = (0..units.len()).collect();
     order.sort_by_key(|index| {
         let Unit { demand, priority, .. } = &units[*index];
         Reverse((demand.required_total() > 0, *priority, demand.required_total(), demand.expected))
     });
     let (mut rooms, mut targets) = (empty_rooms.to_vec(), vec![None; units.len()]);
-    let mut steps = SEARCH_STEPS;
     for index in order {
         let unit = &units[index];
         if let Some(room) = unit.best(&rooms) {

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{
-    CheckStatus, InProgress, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus, PowerStatus,
-    StatusDocument,
+    AwayInstances, CheckStatus, InProgress, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus,
+    PowerStatus, StatusDocument,
 };
 use crate::bmc_map::{MapEntry, MapState};
 use crate::cluster_view::{ClusterView, NewConnection, SecondView};
@@ -13,6 +13,7 @@ use crate::condition::{PowerLock, Situation};
 use crate::decision_input::HardwareMatch;
 use crate::event::{BmcError, Pass, Target};
 use crate::proof::{PowerState, Reported, SendReport};
+use crate::recovery::InstanceId;
 use crate::stored_rows::{RecordStatus, StoredState};
 use crate::time::millis;
 use crate::write::{AuditAction, AuditRow, RecordOutcome};
@@ -174,6 +175,7 @@ impl StatusBuilder {
             settings: Vec::new(),
             lease_problems: supervisor.lease_problems(),
             roster_problem: None,
+            capacity: recovery.capacity().cloned(),
         }
     }
 
@@ -245,6 +247,7 @@ impl StatusBuilder {
             instances,
             forecast: None,
             network_lease: supervisor.lease_status(now, name),
+            away: away_instances(supervisor, recovery, name),
         })
     }
 
@@ -274,6 +277,18 @@ impl StatusBuilder {
             members: entries.map(|(member, entry)| mapped_status(member, entry)).collect(),
         }
     }
+}
+
+fn away_instances(supervisor: &Supervisor, recovery: &Recovery, name: &MemberName) -> Option<AwayInstances> {
+    const WEEK: Duration = Duration::from_secs(7 * 86_400);
+    let row = supervisor.member(name).row().filter(|_| supervisor.member(name).is_up())?;
+    let names: Vec<_> = recovery
+        .instances_away(name)
+        .into_iter()
+        .map(|id| InstanceId::label(&id.project, &id.name))
+        .collect();
+    let is_recent = row.last_online.is_some_and(|age| age < WEEK);
+    (!names.is_empty()).then_some(AwayInstances { names, is_recent })
 }
 
 fn mapped_status(member: &MemberName, entry: &MapEntry) -> MappedStatus {

@@ -70,6 +70,16 @@ impl<'a> MemberView<'a> {
         self.tracked()?.online_since
     }
 
+    /// When the latest member list that showed it as alive was requested.
+    pub(crate) fn alive_at(self) -> Option<BootTime> {
+        self.tracked()?.alive_at
+    }
+
+    /// Since when it has left the leader's own requests unanswered, while it is not listed as alive.
+    pub(crate) fn silent_since(self) -> Option<BootTime> {
+        self.supervisor.tracker.silent_since(self.name)
+    }
+
     /// When it has booted, if it tells its uptime.
     pub(crate) fn booted_at(self) -> Option<BootTime> {
         let latest = self.supervisor.latest.as_ref()?;
@@ -105,7 +115,7 @@ impl<'a> MemberView<'a> {
 
     /// Whether this leader has listed it as alive at some time.
     pub(crate) fn was_seen_alive(self) -> bool {
-        self.tracked().is_some_and(|tracked| tracked.alive_at.is_some())
+        self.alive_at().is_some()
     }
 
     /// Whether it answered the latest request of a pass to its own address.

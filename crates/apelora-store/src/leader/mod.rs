@@ -25,6 +25,7 @@ mod member_states;
 mod node_creation;
 mod node_links;
 mod operator_writes;
+mod outages;
 mod proof;
 mod publish;
 mod queries;
@@ -48,6 +49,7 @@ use std::time::Duration;
 
 use apelora_fencing::Limits;
 use apelora_fencing::ids::{Epoch, HolderId, MemberName};
+use apelora_fencing::outage::Sample;
 use apelora_fencing::proof::{PermitRequest, SendPermit};
 use apelora_fencing::recovery::RecoveryRow;
 use apelora_fencing::restart_plan::Instance;
@@ -64,6 +66,7 @@ pub use config::LeaderConfig;
 pub use member_node::MemberNode;
 pub use node_creation::CreatedNode;
 pub use operator_writes::{ConfirmedOff, OffConfirmation, OperatorWriteError};
+pub use outages::OpenOutages;
 pub use row_types::{
     EvidenceRow, FenceRecord, LeaseState, MemberDetails, PastState, ProofDetails, ProofQuery, RecordQuery,
     StatusRow, StoredCheck, StoredInstance, StoredRecovery, Warning, WriteResult,
@@ -236,8 +239,17 @@ impl LeaderHandle {
     /// # Errors
     /// Fails for the same reasons as [`Self::commit`].
     pub fn publish<'a>(&'a self, status: &'a str) -> BoxFuture<'a, Result<Vec<Warning>, CommitError>> {
+        self.publish_with_sample(status, None)
+    }
+
+    /// Like [`Self::publish`], and follows the outages in `sample`. Without samples, the cluster counts as not watched.
+    pub fn publish_with_sample<'a>(
+        &'a self,
+        status: &'a str,
+        sample: Option<&'a Sample>,
+    ) -> BoxFuture<'a, Result<Vec<Warning>, CommitError>> {
         Box::pin(async move {
-            let write = publish::PublishStatus { document: status, author: self.author() };
+            let write = publish::PublishStatus { document: status, sample, identity: &self.identity };
             let pending = self.run(self.write_timeout(), &write).await?.output;
             self.retry_fault_entries(pending).await
         })

@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use apelora_fencing::ids::{Epoch, HolderId, MemberName};
+use apelora_fencing::ids::MemberName;
+use apelora_fencing::outage::Sample;
 use apelora_fencing::write::CommitError;
 use tokio::time::Instant;
 
+use super::audit_rows::LeaderIdentity;
 use super::fault_entry::{FaultEntryTask, PlannedFaultEntry};
 use super::transaction::{IdGenerator, LeaderAbort, LeaderTx, LeaderWrite};
-use super::{LeaderHandle, Warning, member, member_states, status_tables};
+use super::{LeaderHandle, Warning, member, member_states, outages, status_tables};
 
 /// Maximum number of pending `fault` entry changes to retry after publishing a status document.
 const MAX_RETRIED_ENTRIES: u64 = 16;
@@ -17,21 +19,25 @@ const MAX_RETRIED_ENTRIES: u64 = 16;
 /// Total time limit for retrying pending `fault` entry changes after publishing a status document.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A write that replaces the status document and records changes in member states.
+/// A write that replaces the status document and records changes in member states and outages.
 ///
 /// Returns the members whose `fault` entry still has to be asserted or released.
 pub(super) struct PublishStatus<'a> {
     pub(super) document: &'a str,
-    pub(super) author: (Epoch, HolderId),
+    pub(super) sample: Option<&'a Sample>,
+    pub(super) identity: &'a LeaderIdentity,
 }
 
 impl LeaderWrite for PublishStatus<'_> {
     type Output = Vec<MemberName>;
 
-    async fn run(&self, tx: &mut LeaderTx<'_>, _ids: &mut IdGenerator) -> Result<Self::Output, LeaderAbort> {
+    async fn run(&self, tx: &mut LeaderTx<'_>, ids: &mut IdGenerator) -> Result<Self::Output, LeaderAbort> {
         let previous = status_tables::published_at(tx.conn()).await?;
         member_states::record_changes(tx, self.document, previous).await?;
-        status_tables::set_status(tx, self.author, self.document).await?;
+        if let Some(sample) = self.sample {
+            outages::advance(tx, ids, self.identity, sample).await?;
+        }
+        status_tables::set_status(tx, self.identity.author(), self.document).await?;
         Ok(member::with_pending_fault_entry(tx.conn(), MAX_RETRIED_ENTRIES).await?)
     }
 }

@@ -11,7 +11,7 @@ use super::{StatusRow, StoredCheck};
 use crate::CellKind;
 use crate::engine::{Conn, DbError, DbTime};
 
-const STATUS: &str = "apelora_leader_status";
+pub(super) const STATUS: &str = "apelora_leader_status";
 const CHECK: &str = "apelora_bmc_check";
 const HISTORY_GAP: &str = "apelora_history_gap";
 

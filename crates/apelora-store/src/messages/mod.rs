@@ -11,7 +11,7 @@ mod targets;
 
 pub use announcer::{Announcement, AnnouncerState, QueuedMessage};
 pub use hold_events::StoredHoldEvent;
-pub use outbox::{AttemptResult, Claim, WaitingMessage};
+pub use outbox::{AttemptResult, Claim, Delivery, WaitingMessage};
 pub use targets::{StoredTarget, TargetSettings};
 
 pub(crate) const TARGETS: &str = "apelora_target";

@@ -6,15 +6,20 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use apelora_fencing::outage::DELIVERED;
+use apelora_maintenance::Authority;
 use futures_util::future::BoxFuture;
 use sea_query::{Cond, Expr, ExprTrait, Func, Order, Query, SelectStatement, SimpleExpr};
+use serde_json::json;
+use time::PrimitiveDateTime;
 use uuid::Uuid;
 
 use super::{OUTBOX, TARGETS};
-use crate::engine::clock::micros;
+use crate::engine::clock::{self, micros};
 use crate::engine::{Conn, DbError};
 use crate::retry::{Abort, RetryableWrite};
 use crate::table::CHUNK_SIZE;
+use crate::table::audit::{self, NewAuditRow};
 use crate::{CellKind, Engine, Store, StoreError};
 
 /// No pause is longer. It stands in for a length that an older program has not stored.
@@ -25,6 +30,9 @@ const CLAIM_MAX: Duration = Duration::from_secs(30);
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
 /// How many of a target's oldest messages a sender chooses from.
 const OLDEST: u64 = 100;
+
+/// The user name of a delivery in the audit trail.
+const SENDER_USER: &str = "system:server";
 
 /// The right to make one attempt at a target.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,6 +72,39 @@ pub struct AttemptResult {
     pub pause: Duration,
     /// Whether the target has asked for a pause.
     pub is_pause_asked: bool,
+    /// The delivery to audit, if the target has accepted a message about incidents.
+    pub delivery: Option<Delivery>,
+}
+
+/// A message about incidents that a target has accepted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Delivery {
+    /// A new id, from which those of the audit rows are derived.
+    pub id: Uuid,
+    /// The target's name.
+    pub target: String,
+    /// The message's title.
+    pub title: String,
+    /// The member and the id of each incident. Each gets an audit row.
+    pub incidents: Vec<(String, String)>,
+}
+
+impl Delivery {
+    fn audit_rows(&self, at: PrimitiveDateTime) -> Vec<NewAuditRow> {
+        let Self { id, target, title, incidents } = self;
+        let row = |(member, incident): &(String, String)| NewAuditRow {
+            member: Some(member.clone()),
+            summary: format!("The target {target} has accepted the message \"{title}\"."),
+            evidence: json!({ "incident": incident, "target": target, "title": title }).to_string(),
+            ..NewAuditRow::new(
+                Uuid::new_v5(id, incident.as_bytes()),
+                at,
+                &Authority::service(SENDER_USER),
+                DELIVERED,
+            )
+        };
+        incidents.iter().map(row).collect()
+    }
 }
 
 impl Store {
@@ -284,6 +325,11 @@ impl RetryableWrite for RecordAttempt<'_> {
         for finished in self.result.finished.chunks(CHUNK_SIZE) {
             let is_finished = Expr::col("seq").is_in(finished.iter().copied());
             tx.execute(&Query::delete().from_table(OUTBOX).and_where(is_finished).take()).await?;
+        }
+        // A retry after a lost answer finds its claim ended, and so writes no second row.
+        if let Some(delivery) = self.result.delivery.as_ref().filter(|_| counts) {
+            let at = clock::read(tx, self.clock_offset).await?.utc_seconds();
+            audit::insert_rows(tx, delivery.audit_rows(at)).await?;
         }
         if let Some(seq) = self.result.rejected.filter(|_| counts) {
             let (is_message, failures) = (Expr::col("seq").eq(seq), Expr::col("failures").add(1));

@@ -139,6 +139,11 @@ pub(super) fn add_double_runs(engine: Engine) -> Vec<String> {
     columns.iter().map(|column| add_column(engine, "apelora_member", column)).collect()
 }
 
+/// Returns the statement of migration 19. The column has the leader's `OutageTracker` as JSON, once there is one.
+pub(super) fn add_outages(engine: Engine) -> String {
+    add_column(engine, "apelora_leader_status", &ColumnDef::nullable("outages", LongText))
+}
+
 /// One row for each running worker, whether or not it leads.
 pub(super) fn worker() -> TableDef {
     let columns = vec![

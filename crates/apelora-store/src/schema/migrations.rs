@@ -160,6 +160,12 @@ pub(super) const MIGRATIONS: &[Migration] = &[
         usable_from: 14,
         statements: message_tables::add_pauses,
     },
+    Migration {
+        version: 19,
+        name: "the outages that have not ended",
+        usable_from: 14,
+        statements: |engine| vec![fencing_tables::add_outages(engine)],
+    },
 ];
 
 /// The first schema version with the table `node_maintenance`. The migrations before it create Ironic's tables.
@@ -255,6 +261,7 @@ mod tests {
             "8cf586c3ffe3",
             "6f26800261da",
             "8a23ed1d8c4d",
+            "f145352ef2ca",
         ];
         let present: Vec<_> =
             MIGRATIONS.iter().map(|migration| migration.checksum()[..12].to_owned()).collect();

@@ -21,7 +21,9 @@ pub const AUDIT_ACTIONS: &[&str] = &[
     "cluster.bmc.distrusted",
     "cluster.bmc.trusted",
     "cluster.disabled",
+    "cluster.downtime.ended",
     "cluster.enabled",
+    "cluster.incident.ended",
     "cluster.member.bar",
     "cluster.member.bar_permitted",
     "cluster.member.boot_ended",
@@ -40,6 +42,8 @@ pub const AUDIT_ACTIONS: &[&str] = &[
     "cluster.member.returned",
     "cluster.member.shutdown_began",
     "cluster.member.shutdown_ended",
+    "cluster.member.silent",
+    "cluster.watch.resumed",
     "configuration.changed",
     "database.restored",
     "maintenance.amended",
@@ -52,6 +56,7 @@ pub const AUDIT_ACTIONS: &[&str] = &[
     "node.deleted",
     "node.deletion_requested",
     "node.request_refused",
+    "notify.message.delivered",
     "notify.target.added",
     "notify.target.removed",
     "notify.target.tested",
@@ -199,7 +204,7 @@ pub(super) fn time_condition(query: &AuditQuery) -> Option<Expr> {
 }
 
 /// Starts a query of the rows after the marker that pass the first filter, in the order of its index.
-pub(super) fn select_candidates(engine: Engine, query: &AuditQuery) -> SelectStatement {
+pub(crate) fn select_candidates(engine: Engine, query: &AuditQuery) -> SelectStatement {
     let AuditQuery { direction, after, .. } = *query;
     let mut select = Query::select().from(TABLE).take();
     if let Some((column, value)) = filters(query).next() {
@@ -213,6 +218,12 @@ pub(super) fn select_candidates(engine: Engine, query: &AuditQuery) -> SelectSta
     select
 }
 
+/// Returns a condition on `at` in a form for which no engine uses that index, whose rows it would have to sort.
+pub(crate) fn unindexed(in_range: Expr) -> Expr {
+    let number: Expr = Expr::case(in_range, Expr::cust("1")).finally(Expr::cust("0")).into();
+    number.ne(Expr::cust("0"))
+}
+
 /// Builds the query for a page of the audit trail. The page ends at the sequence number `last` at the latest.
 fn select_page(engine: Engine, query: &AuditQuery, last: Option<i64>) -> SelectStatement {
     let AuditQuery { direction, limit, .. } = query;
@@ -222,10 +233,7 @@ fn select_page(engine: Engine, query: &AuditQuery, last: Option<i64>) -> SelectS
         select.and_where(engine.secondary_filter(column, value));
     }
     select.and_where_option(query.evidence_contains.as_deref().map(|text| engine.contains("evidence", text)));
-    // In this form, no engine uses the index on `at`, whose rows it would have to sort.
-    let unindexed =
-        |in_range: Expr| -> Expr { Expr::case(in_range, Expr::cust("1")).finally(Expr::cust("0")).into() };
-    select.and_where_option(time_condition(query).map(|in_range| unindexed(in_range).ne(Expr::cust("0"))));
+    select.and_where_option(time_condition(query).map(unindexed));
     select.and_where_option(last.map(|last| match direction {
         Direction::Ascending => Expr::col("seq").lte(last),
         Direction::Descending => Expr::col("seq").gte(last),

@@ -57,6 +57,7 @@ async fn oldest(store: &Store, target: &StoredTarget) -> WaitingMessage {
 }
 
 const DELIVERED: AttemptResult = AttemptResult {
+    delivery: None,
     error: None,
     failing: false,
     finished: Vec::new(),
@@ -273,6 +274,34 @@ async fn a_marked_message_is_found_behind_any_pile() {
         let found = store.waiting_messages(a.id, &["\"mark", "other"]).await.unwrap();
         let texts: Vec<_> = found.iter().map(|waiting| waiting.message.as_str()).collect();
         assert_eq!(texts, [&["old"; 100][..], &["a \"mark", "another"]].concat());
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_delivery_is_audited_once_for_each_incident() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let pager = add_target(&store, "pager", true).await;
+        queue(&store, &[&pager], &["one"]).await;
+        let claim = claim(&store, &pager).await.unwrap();
+        let incidents =
+            ["s1", "s2"].map(|member| (member.to_owned(), format!("20270115-080000-{member}"))).into();
+        let delivery = apelora_store::Delivery {
+            id: pager.id,
+            target: "pager".to_owned(),
+            title: "All clear".to_owned(),
+            incidents,
+        };
+        let result = AttemptResult { delivery: Some(delivery), ..DELIVERED };
+        // The second call is the retry after a lost answer.
+        for _ in 0..2 {
+            store.record_attempt(&claim, &result).await.unwrap();
+        }
+        assert_eq!(
+            lab.number("SELECT COUNT(*) FROM apelora_audit WHERE action = 'notify.message.delivered'").await,
+            2
+        );
     })
     .await;
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::condition::PowerLock;
+use apelora_fencing::outage::Sample;
 use apelora_fencing::proof::{PermitRequest, SendPermit};
 use apelora_fencing::recovery::{RecoveryRow, StoredRestart};
 use apelora_fencing::restart_plan::Instance;
@@ -73,8 +74,8 @@ pub(crate) trait LeaderLease: Send + Sync {
     fn permit(&self, request: PermitRequest) -> BoxFuture<'_, AuditedWrite<SendPermit>>;
     /// Renews the lease and returns its new deadline.
     fn renew(&self) -> BoxFuture<'_, Result<BootTime, CommitError>>;
-    /// Publishes the status document.
-    fn publish<'a>(&'a self, status: &'a str) -> WriteFuture<'a>;
+    /// Publishes the status document, and follows the outages in `sample`.
+    fn publish<'a>(&'a self, status: &'a str, sample: Option<&'a Sample>) -> WriteFuture<'a>;
     /// Replaces the stored instances of each of `members`.
     fn save_inventory<'a>(&'a self, members: &'a BTreeMap<MemberName, Vec<Instance>>) -> WriteFuture<'a>;
     /// Stores the progress of a restart.
@@ -221,8 +222,8 @@ impl LeaderLease for LeaderHandle {
         Self::renew(self).boxed()
     }
 
-    fn publish<'a>(&'a self, status: &'a str) -> WriteFuture<'a> {
-        async move { Self::publish(self, status).await.map(log_warnings) }.boxed()
+    fn publish<'a>(&'a self, status: &'a str, sample: Option<&'a Sample>) -> WriteFuture<'a> {
+        async move { self.publish_with_sample(status, sample).await.map(log_warnings) }.boxed()
     }
 
     fn save_inventory<'a>(&'a self, members: &'a BTreeMap<MemberName, Vec<Instance>>) -> WriteFuture<'a> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use apelora_fencing::bmc_map::MapSha;
 use apelora_fencing::event::EffectOutcome;
 use apelora_fencing::network_lease::LeaseInput;
+use apelora_fencing::outage::Sample;
 use apelora_fencing::proof::{SendPermit, SendReport};
 use apelora_fencing::recovery::{Notification, RecoveryEvent};
 
@@ -219,7 +220,8 @@ impl LeaderLoop {
         {
             // This plans the restarts of all members, and the loop handles no event meanwhile.
             let status = self.reporter.status(&self.context, &self.supervisor, &self.recovery);
-            self.publisher.publish(now, &status, self.recovery.is_loaded());
+            let sample = || Sample::take(now, &self.supervisor, &self.recovery);
+            self.publisher.publish(now, &status, self.recovery.is_loaded(), sample);
             let seconds = self.context.clock.boot().since(now).as_secs_f64();
             debug!(seconds, "the status document was built");
         }

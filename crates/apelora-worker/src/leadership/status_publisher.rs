@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::BootTime;
+use apelora_fencing::outage::Sample;
 use apelora_fencing::status::StatusDocument;
 use apelora_fencing::write::CommitError;
 use tokio::sync::watch;
@@ -19,10 +20,16 @@ use crate::status::change_key;
 /// Maximum time between two published status documents.
 const INTERVAL: Duration = Duration::from_secs(10);
 
+/// A status document as JSON, and the sample of the same moment.
+struct Publication {
+    document: String,
+    sample: Option<Sample>,
+}
+
 /// The leader loop's handle to the task that stores the status document.
 pub(super) struct StatusPublisher {
     /// The next document to write. A newer document replaces one that is still waiting.
-    newest: watch::Sender<Option<Arc<str>>>,
+    newest: watch::Sender<Option<Arc<Publication>>>,
     /// When the last document was published, and its [`change_key`].
     last: Option<(BootTime, String)>,
     /// When this leader first had an incomplete document.
@@ -45,7 +52,13 @@ impl StatusPublisher {
     ///
     /// `is_complete` says that the leader has made a pass and knows the instances. Until then, and for a limited
     /// time, the last leader's document stays.
-    pub(super) fn publish(&mut self, now: BootTime, status: &StatusDocument, is_complete: bool) {
+    pub(super) fn publish(
+        &mut self,
+        now: BootTime,
+        status: &StatusDocument,
+        is_complete: bool,
+        sample: impl FnOnce() -> Option<Sample>,
+    ) {
         if !is_complete && now.since(*self.incomplete_since.get_or_insert(now)) < 2 * INTERVAL {
             return;
         }
@@ -54,8 +67,8 @@ impl StatusPublisher {
             return;
         }
         match serde_json::to_string(status) {
-            Ok(text) => {
-                self.newest.send_replace(Some(text.into()));
+            Ok(document) => {
+                self.newest.send_replace(Some(Arc::new(Publication { document, sample: sample() })));
                 self.last = Some((now, change_key));
             }
             Err(failure) => error!(%failure, "the status document could not be encoded"),
@@ -63,10 +76,10 @@ impl StatusPublisher {
     }
 }
 
-async fn write_documents(term: LeaderTerm, mut documents: watch::Receiver<Option<Arc<str>>>) {
+async fn write_documents(term: LeaderTerm, mut documents: watch::Receiver<Option<Arc<Publication>>>) {
     while documents.changed().await.is_ok() {
-        let Some(text) = documents.borrow_and_update().clone() else { continue };
-        match timed_write(term.lease.publish(&text)).await {
+        let Some(next) = documents.borrow_and_update().clone() else { continue };
+        match timed_write(term.lease.publish(&next.document, next.sample.as_ref())).await {
             Ok(()) => {}
             Err(CommitError::Deposed) => return term.leader_loop.send(LoopMessage::LeaseLost),
             Err(failure) => warn!(?failure, "the status document could not be published"),

@@ -44,7 +44,7 @@ pub(super) async fn read(context: &WorkerContext, reads: &CapacityReads) -> Resu
         architectures: member.supported_architectures(),
         groups: member.groups.clone(),
         scheduler: Scheduler::from_setting(member.scheduler.as_deref()),
-        free: free.get(&name(member)).map(|(_, free)| *free),
+        free: free.get(&name(member)).map(|answer| answer.free),
         health: context.hardware_health.get(&name(member)),
     };
     Ok(Capacity {
@@ -52,14 +52,20 @@ pub(super) async fn read(context: &WorkerContext, reads: &CapacityReads) -> Resu
         project_groups: project_groups.collect(),
         memory_age: free
             .values()
-            .map(|(at, _)| began.saturating_duration_since(*at))
+            .map(|answer| began.saturating_duration_since(answer.requested_at))
             .max()
             .unwrap_or_default(),
+        total_memory: free.iter().map(|(member, answer)| (member.clone(), answer.total)).collect(),
     })
 }
 
-/// A member's free memory, and when it was requested.
-type MemoryAnswer = (Instant, FreeMemory);
+/// A member's memory, in bytes.
+#[derive(Clone, Copy)]
+struct MemoryAnswer {
+    requested_at: Instant,
+    free: FreeMemory,
+    total: u64,
+}
 
 /// The requests that may be slow. They outlast the reading that sent them.
 #[derive(Default)]
@@ -111,5 +117,5 @@ async fn free_memory(client: Client, member: MemberName) -> Result<MemoryAnswer,
     let memory = client.memory(member.as_str(), slow_read_deadline()).await?;
     let ordinary = memory.total.saturating_sub(memory.used);
     let hugepages = memory.hugepages_total.saturating_sub(memory.hugepages_used);
-    Ok((requested_at, FreeMemory { ordinary, hugepages }))
+    Ok(MemoryAnswer { requested_at, free: FreeMemory { ordinary, hugepages }, total: memory.total })
 }

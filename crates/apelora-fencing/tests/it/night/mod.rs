@@ -7,6 +7,7 @@
 
 mod chassis;
 mod claims;
+mod downtime;
 mod excuses;
 mod honest;
 mod instance_rules;

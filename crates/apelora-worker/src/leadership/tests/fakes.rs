@@ -294,7 +294,11 @@ impl LeaderLease for FakeLease {
         .boxed()
     }
 
-    fn publish<'a>(&'a self, status: &'a str) -> WriteFuture<'a> {
+    fn publish<'a>(
+        &'a self,
+        status: &'a str,
+        _: Option<&'a apelora_fencing::outage::Sample>,
+    ) -> WriteFuture<'a> {
         async move {
             self.database.answer_write().await?;
             self.database.statuses.lock().unwrap().push(status.to_owned());

@@ -1,0 +1,270 @@
+//! Follows the outages that have not ended, from one sample to the next and across leaders.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::sample::{InstanceSample, LastAnswer, Liveness, MemberSample, RunState, Sample};
+use super::{Cause, InstanceDowntime, InstanceEnd, Outage, ServerDowntime, UnixTime};
+use crate::ids::MemberName;
+use crate::recovery::InstanceId;
+
+/// A longer time between two samples counts as not watched. A leader takes one at least every 10 s.
+const GAP_SECS: u64 = 30;
+/// How long before its last listing as Online a member may have failed, with Incus' default settings.
+const OFFLINE_THRESHOLD_SECS: u64 = 20;
+/// How long before a member falls silent its shutdown may have begun to stop instances.
+const SHUTDOWN_SECS: u64 = 600;
+/// How long instances may take to start after planned work has ended.
+const AUTOSTART_SECS: u64 = 300;
+/// How long an outage waits for the uptime that shows whether its member has rebooted.
+const UPTIME_WAIT_SECS: u64 = 60;
+
+/// The outages that have not ended, and how long the cluster has been watched.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutageTracker {
+    /// The times of the first and the latest sample; `None` before the first.
+    pub watched: Option<(UnixTime, UnixTime)>,
+    /// The outages that have not ended, oldest first.
+    pub open: Vec<Outage>,
+}
+
+/// A time in which no leader saw the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gap {
+    /// The last sample before it.
+    pub from: UnixTime,
+    /// The first sample after it.
+    pub until: UnixTime,
+}
+
+/// Something for the audit trail.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OutageEvent {
+    /// The cluster is watched again.
+    Resumed(Gap),
+    /// The member has stopped answering.
+    Silent(Outage),
+    /// The member runs again.
+    Returned(Outage),
+    /// The member is not away, and none of the instances is down.
+    Ended(Outage),
+}
+
+/// The time of a sample. A period's start is rounded down and its end up, so that it contains the true one.
+#[derive(Clone, Copy)]
+struct SampleTime(Duration);
+
+impl SampleTime {
+    const fn now(self) -> UnixTime {
+        self.0.as_secs()
+    }
+
+    const fn start(self, age: Duration) -> UnixTime {
+        self.0.saturating_sub(age).as_secs()
+    }
+
+    fn end(self, age: Duration) -> UnixTime {
+        let at = self.0.saturating_sub(age);
+        at.as_secs() + u64::from(at.subsec_nanos() > 0)
+    }
+}
+
+impl OutageTracker {
+    /// The time since the latest sample, if that is too long ago to count as watching.
+    pub fn present_gap(&self, now: UnixTime) -> Option<Gap> {
+        let (_, latest) = self.watched?;
+        (now > latest + GAP_SECS).then_some(Gap { from: latest, until: now })
+    }
+
+    /// Takes over a sample. `now` is the time since 1970 on the database's clock.
+    pub fn advance(&mut self, now: Duration, sample: &Sample) -> Vec<OutageEvent> {
+        let time = SampleTime(now);
+        let mut events: Vec<_> = self.present_gap(time.now()).map(OutageEvent::Resumed).into_iter().collect();
+        let (first, previous) = self.watched.unwrap_or((time.now(), time.now()));
+        self.watched = Some((first.min(time.now()), time.now()));
+        let members: BTreeMap<_, _> = sample.members.iter().map(|member| (&member.name, member)).collect();
+
+        let silent: Vec<_> =
+            sample.members.iter().filter_map(|member| self.begin_absence(time, previous, member)).collect();
+        self.begin_downtimes(time, previous, sample, &members);
+        events.extend(silent.into_iter().map(|index| OutageEvent::Silent(self.open[index].clone())));
+
+        for mut outage in std::mem::take(&mut self.open) {
+            let member = members.get(&outage.member).copied();
+            outage.follow_instances(time, sample);
+            if outage.follow_server(time, member) {
+                events.push(OutageEvent::Returned(outage.clone()));
+            }
+            outage.follow_cause(time, member, sample.is_evacuating);
+            match outage.conclude(time, member) {
+                true => events.push(OutageEvent::Ended(outage)),
+                false => self.open.push(outage),
+            }
+        }
+        events
+    }
+
+    /// Begins the downtime of a member that has just gone away. Returns the index of its outage.
+    fn begin_absence(
+        &mut self,
+        time: SampleTime,
+        previous: UnixTime,
+        member: &MemberSample,
+    ) -> Option<usize> {
+        let Liveness::Away { last_answer, .. } = member.liveness else { return None };
+        if self.open.iter().any(|outage| outage.member == member.name && outage.is_server_away()) {
+            return None;
+        }
+        let (from, is_estimated) = match last_answer {
+            LastAnswer::Heartbeat(age) => (time.start(age), false),
+            LastAnswer::Estimate(age) => (time.start(age), true),
+            LastAnswer::Unknown => (previous.saturating_sub(OFFLINE_THRESHOLD_SECS), true),
+        };
+        // A shutdown stops the instances first.
+        let index = self.outage_without_absence(time, &member.name, member.is_planned);
+        let outage = &mut self.open[index];
+        let has_stopped = !outage.instances.is_empty();
+        outage.noticed_at = time.now();
+        outage.server =
+            Some(ServerDowntime { from, is_estimated, until: None, is_removed: false, has_stopped });
+        Some(index)
+    }
+
+    /// Finds or adds a recent outage in which `member` has kept running.
+    fn outage_without_absence(&mut self, time: SampleTime, member: &MemberName, is_planned: bool) -> usize {
+        let found = self.open.iter().position(|outage| {
+            outage.member == *member
+                && outage.server.is_none()
+                && matches!(outage.cause, Cause::Planned(_)) == is_planned
+                && outage.noticed_at + SHUTDOWN_SECS >= time.now()
+        });
+        found.unwrap_or_else(|| {
+            self.open.push(Outage {
+                member: member.clone(),
+                noticed_at: time.now(),
+                server: None,
+                cause: if is_planned { Cause::Planned(time.now()) } else { Cause::Unplanned },
+                instances: Vec::new(),
+            });
+            self.open.len() - 1
+        })
+    }
+
+    /// Begins the downtime of each instance that has just gone down.
+    fn begin_downtimes(
+        &mut self,
+        time: SampleTime,
+        previous: UnixTime,
+        sample: &Sample,
+        members: &BTreeMap<&MemberName, &MemberSample>,
+    ) {
+        let listed = self.open.iter().flat_map(|outage| &outage.instances);
+        let down: BTreeSet<_> = listed.filter(|it| it.end.is_none()).map(InstanceDowntime::id).collect();
+        let may_be_down =
+            |it: &&InstanceSample| matches!(it.state, RunState::Interrupted(_) | RunState::Unseen);
+        for InstanceSample { id, member, state } in sample.instances.iter().filter(may_be_down) {
+            let Some(member) = members.get(member).filter(|_| !down.contains(id)) else { continue };
+            let absence = self.open.iter().enumerate().find_map(|(index, outage)| {
+                let server = outage.server.as_ref().filter(|_| outage.member == member.name)?;
+                server.until.is_none().then_some((index, server.from))
+            });
+            let (index, from) = match (absence, member.liveness, state) {
+                // An instance that was left stopped seems to be down again if its member's proof ends.
+                (Some((index, _)), ..) if self.open[index].instances.iter().any(|it| it.id() == *id) => {
+                    continue;
+                }
+                (Some(absence), ..) => absence,
+                (None, Liveness::Up(_), RunState::Interrupted(ran)) => {
+                    let is_planned = member.is_planned || sample.is_evacuating;
+                    let index = self.outage_without_absence(time, &member.name, is_planned);
+                    (index, ran.map_or(previous, |age| time.start(age)))
+                }
+                (None, ..) => continue,
+            };
+            let (project, name) = (id.project.to_string(), id.name.to_string());
+            self.open[index].instances.push(InstanceDowntime { project, name, from, end: None });
+        }
+    }
+}
+
+impl InstanceDowntime {
+    fn id(&self) -> InstanceId {
+        InstanceId::new(&self.project, &self.name)
+    }
+}
+
+impl Outage {
+    fn follow_instances(&mut self, time: SampleTime, sample: &Sample) {
+        for instance in self.instances.iter_mut().filter(|instance| instance.end.is_none()) {
+            let id = instance.id();
+            let found = sample.instances.binary_search_by(|other| other.id.cmp(&id));
+            let (age, end) = match found.ok().map(|index| &sample.instances[index]) {
+                None => (Duration::ZERO, InstanceEnd::Deleted),
+                Some(InstanceSample { state: RunState::Stopped, .. }) => {
+                    (Duration::ZERO, InstanceEnd::Stopped)
+                }
+                Some(InstanceSample { state: RunState::Running(age), member, .. }) => {
+                    // An older sighting says nothing about this outage.
+                    let is_new = time.end(*age) >= self.noticed_at;
+                    (if is_new { *age } else { Duration::ZERO }, InstanceEnd::Runs(member.clone()))
+                }
+                Some(InstanceSample { state: RunState::Interrupted(_), .. }) => {
+                    self.server.iter_mut().for_each(|server| server.has_stopped = true);
+                    continue;
+                }
+                Some(InstanceSample { state: RunState::Unseen | RunState::Waiting, .. }) => continue,
+            };
+            instance.end = Some((time.end(age).max(instance.from), end));
+        }
+    }
+
+    /// Returns whether the member has just come back. `member` is `None` if the cluster does not list it.
+    fn follow_server(&mut self, time: SampleTime, member: Option<&MemberSample>) -> bool {
+        let Some(server) = &mut self.server else { return false };
+        let uptime = member.and_then(|member| member.uptime);
+        server.has_stopped |= uptime.is_some_and(|uptime| time.end(uptime) > server.from);
+        match member.map(|member| member.liveness) {
+            _ if server.until.is_some() => {}
+            None => (server.until, server.is_removed) = (Some(time.end(Duration::ZERO)), true),
+            Some(Liveness::Up(age)) => {
+                server.until = Some(time.end(age).max(self.noticed_at));
+                return true;
+            }
+            Some(Liveness::Away { is_silent, .. }) => server.has_stopped |= is_silent,
+            Some(Liveness::Doubtful) => {}
+        }
+        false
+    }
+
+    fn follow_cause(&mut self, time: SampleTime, member: Option<&MemberSample>, is_evacuating: bool) {
+        let (Cause::Planned(seen_at), Some(member)) = (self.cause, member) else { return };
+        let is_away = self.is_server_away() && matches!(member.liveness, Liveness::Away { .. });
+        if member.is_planned || (is_evacuating && self.server.is_none()) {
+            self.cause = Cause::Planned(time.now());
+        } else if is_away || time.now() >= seen_at + AUTOSTART_SECS {
+            self.cause = Cause::Overrun(time.now());
+        }
+    }
+
+    /// Returns whether the outage has ended. Instances that turn out to have kept running are dropped.
+    fn conclude(&mut self, time: SampleTime, member: Option<&MemberSample>) -> bool {
+        if self.is_server_away() || self.instances.iter().any(|instance| instance.end.is_none()) {
+            return false;
+        }
+        match &self.server {
+            Some(ServerDowntime { has_stopped: false, is_removed: false, until: Some(until), .. }) => {
+                let has_kept_running = member.is_some_and(|member| member.uptime.is_some());
+                if has_kept_running {
+                    self.instances.clear();
+                }
+                has_kept_running || time.now() >= until + UPTIME_WAIT_SECS
+            }
+            _ => true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

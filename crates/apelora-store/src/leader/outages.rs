@@ -1,0 +1,179 @@
+//! Stores the outages that have not ended, and writes and reads the audit rows about outages.
+
+use apelora_fencing::ids::MemberName;
+use apelora_fencing::outage::{
+    self, Cause, DOWNTIME_ENDED, Gap, INCIDENT_ENDED, Outage, OutageEvent, OutageTracker, Sample, UnixTime,
+    WATCH_RESUMED,
+};
+use apelora_fencing::time::format_downtime;
+use apelora_fencing::write::AuditAction;
+use futures_util::future::BoxFuture;
+use sea_query::{Expr, ExprTrait, Query};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use super::audit_rows::{AuditDetails, LeaderIdentity, time_json};
+use super::status_tables::STATUS;
+use super::transaction::{IdGenerator, LeaderTx, update};
+use crate::engine::{Conn, DbError, DbTime, clock};
+use crate::table::{audit, change_feed};
+use crate::{AuditQuery, CellKind, Direction, Store, StoreError};
+
+/// The end of a proof has its own row `cluster.member.returned`. This is how much earlier it may have been written.
+const RETURN_SLACK_SECS: u64 = 30;
+
+/// The outages that have not ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OpenOutages {
+    /// The database's clock.
+    pub now: UnixTime,
+    /// The leader's latest state.
+    pub tracker: OutageTracker,
+}
+
+impl Store {
+    /// Reads the outages that have not ended.
+    pub fn open_outages(&self) -> BoxFuture<'_, Result<OpenOutages, StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.reader().await?;
+            let now = clock::read(&mut conn, self.clock_offset()).await?.as_duration().as_secs();
+            Ok(OpenOutages { now, tracker: read_tracker(&mut conn).await? })
+        })
+    }
+
+    /// Reads the outages after failures that have ended at `since` or later.
+    pub fn ended_incidents(&self, since: UnixTime) -> BoxFuture<'_, Result<Vec<Outage>, StoreError>> {
+        Box::pin(self.evidence_since(INCIDENT_ENDED, since))
+    }
+
+    /// Reads the other outages that have ended at `since` or later.
+    pub fn ended_downtimes(&self, since: UnixTime) -> BoxFuture<'_, Result<Vec<Outage>, StoreError>> {
+        Box::pin(self.evidence_since(DOWNTIME_ENDED, since))
+    }
+
+    /// Reads the times without a watching leader that have ended at `since` or later.
+    pub fn watch_gaps(&self, since: UnixTime) -> BoxFuture<'_, Result<Vec<Gap>, StoreError>> {
+        Box::pin(self.evidence_since(WATCH_RESUMED, since))
+    }
+
+    /// Reads the evidence of the audit rows of one action. Rows that only a newer version can read are left out.
+    async fn evidence_since<T: DeserializeOwned>(
+        &self,
+        action: &str,
+        since: UnixTime,
+    ) -> Result<Vec<T>, StoreError> {
+        let mut conn = self.list_reader().await?;
+        let query = AuditQuery { action: Some(action.to_owned()), ..AuditQuery::default() };
+        let mut select = audit::select_candidates(conn.engine(), &query);
+        select.column("evidence").and_where(audit::unindexed(Expr::col("at").gte(db_time(since).utc())));
+        let rows = conn.fetch_rows(audit::TABLE, &select, &[CellKind::Json]).await?;
+        Ok(rows.filter_map(|mut row| serde_json::from_str(&row.opt_text()?).ok()).collect())
+    }
+}
+
+fn db_time(at: UnixTime) -> DbTime {
+    DbTime::from_duration(std::time::Duration::from_secs(at))
+}
+
+/// Reads the tracker. One that cannot be read is started anew, because it must not keep the status from being published.
+async fn read_tracker(conn: &mut Conn) -> Result<OutageTracker, DbError> {
+    let select = Query::select().column("outages").from(STATUS).and_where(Expr::col("id").eq(1)).take();
+    let text =
+        conn.fetch_rows(STATUS, &select, &[CellKind::Text]).await?.next().and_then(|mut row| row.opt_text());
+    Ok(text.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
+}
+
+/// Hands `sample` to the stored tracker, and audits what has changed.
+pub(super) async fn advance(
+    tx: &mut LeaderTx<'_>,
+    ids: &mut IdGenerator,
+    identity: &LeaderIdentity,
+    sample: &Sample,
+) -> Result<(), DbError> {
+    let now = tx.now();
+    let mut tracker = read_tracker(tx.conn()).await?;
+    let events = tracker.advance(now.as_duration(), sample);
+    update(tx.conn(), STATUS, ("id", 1.into()), [("outages", json!(tracker).to_string().into())]).await?;
+    let mut rows = Vec::new();
+    for event in events {
+        if let OutageEvent::Returned(outage) = &event
+            && is_return_audited(tx.conn(), outage).await?
+        {
+            continue;
+        }
+        let (action, member, details) = describe(&event);
+        let name = member.cloned().unwrap_or_else(|| MemberName::from(""));
+        let mut row = identity.row_for_action(ids.next(), now.utc_seconds(), action, &name, details);
+        row.member = member.map(ToString::to_string);
+        // Open pages reload after this.
+        change_feed::insert(tx.conn(), ids.next(), change_feed::MEMBER, name.as_str(), now.utc_seconds())
+            .await?;
+        rows.push(row);
+    }
+    audit::insert_rows(tx.conn(), rows).await
+}
+
+/// Whether the end of the member's proof has written the row about this return.
+async fn is_return_audited(conn: &mut Conn, outage: &Outage) -> Result<bool, DbError> {
+    let back_at = outage.server.as_ref().and_then(|server| server.until).unwrap_or_default();
+    let query = AuditQuery {
+        action: Some(AuditAction::Returned.as_str().to_owned()),
+        direction: Direction::Descending,
+        ..AuditQuery::default()
+    };
+    let since = db_time(Ord::max(back_at.saturating_sub(RETURN_SLACK_SECS), outage.noticed_at + 1));
+    let mut select = audit::select_candidates(conn.engine(), &query);
+    select
+        .column("seq")
+        .and_where(conn.engine().secondary_filter("member", outage.member.as_str()))
+        .and_where(audit::unindexed(Expr::col("at").gte(since.utc())))
+        .limit(1);
+    Ok(!conn.fetch_ints(audit::TABLE, &select).await?.is_empty())
+}
+
+/// Returns the action, the member and the details of an event's audit row.
+fn describe(event: &OutageEvent) -> (&'static str, Option<&MemberName>, AuditDetails) {
+    let times = |outage: &Outage| {
+        let server = outage.server.as_ref();
+        json!({
+            "last_answer_at": time_json(server.map(|server| db_time(server.from))),
+            "is_estimated": server.map(|server| server.is_estimated),
+            "planned": !outage.is_incident(),
+        })
+    };
+    let (action, member, summary, evidence) = match event {
+        OutageEvent::Resumed(gap) => {
+            let time = format_downtime(gap.until - gap.from);
+            (WATCH_RESUMED, None, format!("The cluster is watched again, after {time}."), json!(gap))
+        }
+        OutageEvent::Silent(outage) => {
+            let during = if outage.is_incident() { "" } else { " during planned work" };
+            let summary = format!("{} has stopped answering the cluster{during}.", outage.member);
+            (outage::SILENT, Some(&outage.member), summary, times(outage))
+        }
+        OutageEvent::Returned(outage) => {
+            let summary = format!("{} is back.", outage.member);
+            (AuditAction::Returned.as_str(), Some(&outage.member), summary, times(outage))
+        }
+        OutageEvent::Ended(outage) => {
+            let action = if outage.is_incident() { INCIDENT_ENDED } else { DOWNTIME_ENDED };
+            (action, Some(&outage.member), end_summary(outage), json!(outage))
+        }
+    };
+    (action, member, AuditDetails { summary, evidence, ..AuditDetails::default() })
+}
+
+fn end_summary(outage: &Outage) -> String {
+    let Outage { member, server, cause, instances, .. } = outage;
+    let during = if matches!(cause, Cause::Planned(_)) { " in planned work" } else { "" };
+    let longest = format_downtime(outage.longest_instance_downtime(0).unwrap_or_default());
+    let down = match instances.len() {
+        0 => "No instance was down".to_owned(),
+        1 => format!("1 instance was down for at most {longest}"),
+        count => format!("{count} instances were down for at most {longest}"),
+    };
+    let Some(server) = server else { return format!("{member} kept running. {down}{during}.") };
+    let away = format_downtime(server.until.unwrap_or_default().saturating_sub(server.from));
+    let removed = if server.is_removed { ", until it was removed from the cluster" } else { "" };
+    format!("{member} was away for {away}{during}{removed}. {down}.")
+}
