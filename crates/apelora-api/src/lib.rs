@@ -8,9 +8,12 @@
 #![allow(unused_qualifications)]
 
 mod audit;
+mod availability;
+mod capacity;
 mod confirmation;
 mod deletion;
 mod fence_record;
+mod incident;
 mod maintenance;
 mod member;
 mod member_detail;
@@ -25,9 +28,12 @@ mod switch;
 pub use apelora_fencing::OpenEnum;
 pub use apelora_fencing::stored_rows::VoidReason;
 pub use audit::*;
+pub use availability::*;
+pub use capacity::*;
 pub use confirmation::*;
 pub use deletion::*;
 pub use fence_record::*;
+pub use incident::*;
 pub use maintenance::*;
 pub use member::*;
 pub use member_detail::*;

@@ -18,6 +18,8 @@ pub const MAY_RUN_TWICE: &str = "may_run_twice";
 pub const VALVE_CLOSED: &str = "valve_closed";
 /// The code of the finding that a member has booted, and its Incus waits for the network lease.
 pub const INCUS_WAITS: &str = "incus_waits";
+/// The code of the note that instances have not returned to a member that is back.
+pub const INSTANCES_AWAY: &str = "instances_away";
 
 /// How the cluster is doing. The variants are ordered from good to bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -65,6 +67,9 @@ pub struct Status {
     pub needs_person: bool,
     /// The verdict in one to four sentences.
     pub headline: String,
+    /// The verdict for a first glance.
+    #[serde(default)]
+    pub brief: Brief,
     /// How many of `servers` are protected.
     pub protected: usize,
     /// The members of the cluster, sorted by name.
@@ -78,6 +83,25 @@ pub struct Status {
     /// Present if the installation has never had a worker or a cluster. The verdict is then about its holds alone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holds: Option<HoldSummary>,
+}
+
+/// The verdict for a first glance, with the names of instances apart from the sentences.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Brief {
+    /// One or two short sentences.
+    pub title: String,
+    /// The instances that are being restarted on other members. They are in `down` too.
+    pub restarting: Vec<String>,
+    /// The instances of members that are off which run on other members.
+    pub restarted: Vec<String>,
+    /// Those that ran, and were moved without a start.
+    pub left_stopped: Vec<String>,
+}
+
+impl From<String> for Brief {
+    fn from(title: String) -> Self {
+        Self { title, ..Self::default() }
+    }
 }
 
 /// The holds of a site without a cluster.
@@ -97,6 +121,11 @@ impl Status {
     /// Whether the installation has, or has ever had, a worker or a cluster.
     pub const fn has_cluster(&self) -> bool {
         self.holds.is_none()
+    }
+
+    /// The verdict in one or two short sentences. An older server has only the headline.
+    pub fn title(&self) -> &str {
+        if self.brief.title.is_empty() { &self.headline } else { &self.brief.title }
     }
 
     /// The level. One from a newer version counts as [`Level::Unknown`].
@@ -156,6 +185,9 @@ pub struct ServerStatus {
     /// Whether its proof is `cut-off`: it sends nothing, but may still have power. Absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cut_off: bool,
+    /// The instances that recoveries took from it and that have not returned, although it runs. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub away: Vec<String>,
 }
 
 impl ServerStatus {

@@ -24,6 +24,7 @@ mod cluster;
 mod entry;
 mod error;
 mod history;
+mod incidents;
 mod keystone;
 mod node;
 mod openstack_env;

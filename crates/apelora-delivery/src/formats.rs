@@ -42,8 +42,8 @@ impl Format {
                     Severity::Critical => (5, &["rotating_light"][..]),
                 };
                 let mut body = json!({"topic": topic, "title": title, "message": text, "priority": priority, "tags": tags});
-                if let Some(link) = &message.link {
-                    body["click"] = link.as_str().into();
+                if let Some(link) = message.best_link() {
+                    body["click"] = link.into();
                 }
                 body
             }
@@ -78,6 +78,8 @@ impl Format {
                     "title": content.title,
                     "text": content.lines.join("\n"),
                     "link": message.link,
+                    "incidents": message.incidents,
+                    "incident_link": message.incident_link,
                 },
             }),
         })

@@ -37,7 +37,7 @@ pub(crate) fn body(message: &Message, markup: Markup, now: i64, reserved: usize)
     if now - message.at >= LATE {
         ending += &format!("{separator}This message is late. It was written at {}.", iso_time(message.at));
     }
-    if let Some(link) = message.link.as_ref().filter(|link| link.len() <= 300) {
+    if let Some(link) = message.best_link().filter(|link| link.len() <= 300) {
         ending += &format!("{separator}{link}");
     }
     let lines: Vec<String> = message
@@ -117,7 +117,7 @@ pub(crate) mod tests {
 
     pub(crate) fn message(title: &str, line: &str) -> Message {
         let content = Content::new(Topic::HoldsChanged, title, [line.to_owned()]);
-        Message { id: "evt_42".to_owned(), at: 1_800_000_000, link: None, content }
+        Message::new("evt_42".to_owned(), 1_800_000_000, content)
     }
 
     fn text(line: &str, markup: Markup) -> String {

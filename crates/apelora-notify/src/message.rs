@@ -69,6 +69,22 @@ pub struct Content {
 }
 
 impl Content {
+    /// Whether the message is about an incident of `member` that lasts, or has just ended.
+    pub fn is_about_incident(&self, member: &str, has_ended: bool) -> bool {
+        let is_named = self.members.iter().any(|name| name == member);
+        match self.topic {
+            Topic::VerdictChanged | Topic::Reminder => is_named && !has_ended,
+            Topic::RecoveryFinished => !has_ended,
+            Topic::RecoveryMissed => is_named,
+            Topic::AllClear => true,
+            Topic::HealthChanged
+            | Topic::HoldsChanged
+            | Topic::WindowEnding
+            | Topic::TargetAdded
+            | Topic::Test => false,
+        }
+    }
+
     /// Creates a message that asks for nothing.
     pub fn new(topic: Topic, title: &str, lines: impl IntoIterator<Item = String>) -> Self {
         Self {
@@ -92,8 +108,26 @@ pub struct Message {
     pub at: i64,
     /// The address of the web pages, if it is known.
     pub link: Option<String>,
+    /// The ids of the incidents that it is about.
+    #[serde(default)]
+    pub incidents: Vec<String>,
+    /// The address of their page, if there are any and it is known.
+    #[serde(default)]
+    pub incident_link: Option<String>,
     /// What it says.
     pub content: Content,
+}
+
+impl Message {
+    /// Creates a message without links.
+    pub const fn new(id: String, at: i64, content: Content) -> Self {
+        Self { id, at, link: None, incidents: Vec::new(), incident_link: None, content }
+    }
+
+    /// The address that a reader should open.
+    pub fn best_link(&self) -> Option<&str> {
+        self.incident_link.as_deref().or(self.link.as_deref())
+    }
 }
 
 /// Replaces line breaks and control characters with spaces, and drops characters that hide or reorder text.

@@ -47,6 +47,7 @@ fn status(s3: MemberState, findings: &[Finding], down: &[&str]) -> Status {
         network_lease: None,
         past_valve: Vec::new(),
         cut_off: false,
+        away: Vec::new(),
     };
     Status {
         level: OpenEnum::Known(
@@ -54,6 +55,7 @@ fn status(s3: MemberState, findings: &[Finding], down: &[&str]) -> Status {
         ),
         needs_person: findings.iter().any(|finding| finding.needs_person),
         headline: "The headline.".to_owned(),
+        brief: apelora_api::Brief::default(),
         protected: 0,
         servers: ["s1", "s2", "s3"].map(server).into(),
         findings: findings.to_vec(),

@@ -6,7 +6,7 @@ use apelora_api::{Level, NetworkLease};
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::restart_plan::PlanKind;
-use apelora_fencing::status::{InstanceStatus, MapStatus, MemberStatus};
+use apelora_fencing::status::{AwayInstances, InstanceStatus, MapStatus, MemberStatus};
 use apelora_fencing::stored_rows::DoubleRun;
 use apelora_fencing::wait::Wait;
 use apelora_fencing::worker_report::WorkerReport;
@@ -205,6 +205,11 @@ impl<'a> Server<'a> {
     /// Whether the member is locked, or is evacuated and answers.
     pub(crate) fn is_in_planned_work(&self) -> bool {
         self.is_locked || self.condition.state == MemberState::Evacuated
+    }
+
+    /// The instances that have not returned to the member after a recovery.
+    pub(crate) fn away(&self) -> Option<&'a AwayInstances> {
+        self.status?.away.as_ref()
     }
 
     /// The instances that are on the member, and those that its recovery has moved away.

@@ -17,10 +17,8 @@ use crate::text::Names;
 /// Composes the headline of `status`, which is complete otherwise.
 pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status) -> String {
     let has_code = |code: &str| status.findings.iter().any(|finding| finding.code == code);
-    let is_planned = |server: &Server<'_>| {
-        status.findings_about(server.name.as_str()).any(|finding| finding.code == "planned_work")
-    };
-    let failed: Vec<_> = facts.members().filter(|server| !server.runs() && !is_planned(server)).collect();
+    let is_planned = |server: &Server<'_>| is_planned(status, server);
+    let failed = failed_servers(facts, status);
     let off: Names = failed.iter().filter(|server| server.is_off()).map(|server| server.name).collect();
     let outcome = Outcome::of(facts, &failed, placed);
     let mut sentences = describe_servers(&failed);
@@ -116,6 +114,15 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
         sentences.push("Nothing is needed from you.".to_owned());
     }
     sentences.join(" ")
+}
+
+pub(crate) fn is_planned(status: &Status, server: &Server<'_>) -> bool {
+    status.findings_about(server.name.as_str()).any(|finding| finding.code == "planned_work")
+}
+
+/// Returns the members that do not run, outside planned work.
+pub(crate) fn failed_servers<'a, 'b>(facts: &'a Facts<'b>, status: &Status) -> Vec<&'a Server<'b>> {
+    facts.members().filter(|server| !server.runs() && !is_planned(status, server)).collect()
 }
 
 /// Whether the network lease is on, and a restart of the server's instances still needs its BMC.
@@ -222,24 +229,24 @@ fn predicate(server: &Server<'_>) -> (&'static str, &'static str) {
 
 /// The instances that a failure concerns, by what has become of them.
 #[derive(Default)]
-struct Outcome {
+pub(crate) struct Outcome {
     /// They run on another server.
-    restarted: Names,
-    restarting: Names,
+    pub(crate) restarted: Names,
+    pub(crate) restarting: Names,
     /// They ran, and were moved without a start.
-    left_stopped: Names,
+    pub(crate) left_stopped: Names,
     /// They cannot move, and their server is off.
     waiting: Names,
     /// The servers of `waiting`.
     awaited: BTreeSet<String>,
     /// Their server is left on, so they may still run.
-    left_on: Names,
+    pub(crate) left_on: Names,
     /// They are down for any other reason.
     stuck: Names,
 }
 
 impl Outcome {
-    fn of(facts: &Facts<'_>, failed: &[&Server<'_>], placed: &[Placed<'_>]) -> Self {
+    pub(crate) fn of(facts: &Facts<'_>, failed: &[&Server<'_>], placed: &[Placed<'_>]) -> Self {
         let off = facts.members().filter(|server| server.is_off());
         let done =
             off.flat_map(Server::instances).filter(|instance| step(instance) == Some(RestartStep::Done));

@@ -1,6 +1,6 @@
 //! The verdict of a site that has never had a cluster. It is about holds, and about no server.
 
-use apelora_api::{Finding, HoldSummary, Level, OpenEnum, Status};
+use apelora_api::{Brief, Finding, HoldSummary, Level, OpenEnum, Status};
 use apelora_maintenance::entry_types::POWER_LOCK;
 
 use crate::findings::finding;
@@ -22,6 +22,7 @@ pub fn verdict_on_holds(facts: &Facts<'_>, holds: HoldSummary) -> Status {
     Status {
         level: findings.first().map_or(OpenEnum::Known(Level::Protected), |worst| worst.level.clone()),
         needs_person: findings.iter().any(|finding| finding.needs_person),
+        brief: Brief::default(),
         headline,
         protected: 0,
         servers: Vec::new(),

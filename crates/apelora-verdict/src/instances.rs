@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 use apelora_api::{Activity, OpenEnum};
 use apelora_fencing::MemberName;
 use apelora_fencing::condition::MemberState;
-use apelora_fencing::foreign_text::quotable;
-use apelora_fencing::recovery::RestartStep;
+use apelora_fencing::recovery::{InstanceId, RestartStep};
 use apelora_fencing::restart_plan::StayReason;
 use apelora_fencing::status::InstanceStatus;
 
@@ -61,10 +60,7 @@ pub(crate) fn has_activity(status: &InstanceStatus, activity: Activity) -> bool 
 
 /// The instance's name for people. It includes the project, unless that is `default`.
 pub(crate) fn label(status: &InstanceStatus) -> String {
-    match status.project.as_str() {
-        "default" => quotable(&status.name),
-        project => quotable(&format!("{project}/{}", status.name)),
-    }
+    InstanceId::label(&status.project, &status.name)
 }
 
 impl Placed<'_> {

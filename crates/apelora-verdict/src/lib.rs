@@ -6,6 +6,8 @@
 //! the findings.
 
 mod bmc_maps;
+mod brief;
+mod capacity;
 mod double_runs;
 mod facts;
 mod failures;
@@ -21,9 +23,10 @@ mod text;
 mod valves;
 mod ways;
 
-use apelora_api::{Activity, Instances, Level, OpenEnum, PlacedInstance, ServerStatus, Status};
+use apelora_api::{Activity, Brief, Instances, Level, OpenEnum, PlacedInstance, ServerStatus, Status};
 use apelora_fencing::ProofKind;
 
+pub use capacity::capacity;
 pub use facts::{CurrentPass, Facts, LeaderView, Server};
 pub use holds::verdict_on_holds;
 
@@ -79,6 +82,7 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
         level: OpenEnum::Known(level),
         needs_person: findings.iter().any(|finding| finding.needs_person),
         headline: String::new(),
+        brief: Brief::default(),
         protected: servers.iter().filter(|server| server.protected).count(),
         servers,
         findings,
@@ -86,8 +90,12 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
         down: placed.iter().filter(|instance| instance.is_down()).map(Placed::label).collect(),
         holds: None,
     };
-    status.headline = headline.unwrap_or_else(|| headline::compose(facts, &placed, &status));
+    (status.headline, status.brief) = match headline {
+        Some(headline) => (headline.clone(), headline.into()),
+        None => (headline::compose(facts, &placed, &status), brief::compose(facts, &placed, &status)),
+    };
     if let Some(danger) = double_runs::headline(facts) {
+        status.brief.title.clone_from(&danger);
         status.headline = format!("{danger} {}", status.headline);
     }
     status
@@ -160,6 +168,7 @@ fn server_status(
         network_lease: server.network_lease.clone(),
         past_valve: own().filter(|instance| ways::is_past_valve(instance)).map(Placed::label).collect(),
         cut_off: server.is_cut_off(),
+        away: server.away().map(|away| away.names.clone()).unwrap_or_default(),
         cause: causes
             .map_or(Some("it is not watched".to_owned()), |causes| causes.first().map(Cause::summary)),
         planned_work: server.is_in_planned_work(),

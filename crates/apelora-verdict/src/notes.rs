@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use apelora_api::{Activity, Finding, Level};
+use apelora_api::{Activity, Finding, INSTANCES_AWAY, Level};
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::forecast::Gap;
 use apelora_fencing::foreign_text::quotable;
@@ -27,6 +27,7 @@ pub(crate) fn about_cluster(
         .filter_map(health)
         .chain(others.filter(is_mapped).map(|server| unknown_map_entry(server, facts)));
     notes
+        .chain(facts.members().filter_map(instances_away))
         .chain(facts.members().filter_map(former_node))
         .chain(unbound(facts))
         .chain(gaps(facts))
@@ -53,6 +54,15 @@ pub(crate) fn about_messages(facts: &Facts<'_>, occasion: &str) -> Option<Findin
         let draft = finding("target_failing", Level::AtRisk, sentence).needing_person();
         draft.with_command("apelora notify list".to_owned()).into()
     })
+}
+
+/// Says that instances have not returned to a server that is back. After a week, that counts as intended.
+fn instances_away(server: &Server<'_>) -> Option<Draft> {
+    let away = server.away().filter(|away| away.is_recent && server.double_run.is_none())?;
+    let (names, member) = (Names(away.names.clone()), server.name);
+    let sentence = format!("{member} is back, and {names} {} still on other servers.", names.is());
+    let note = finding(INSTANCES_AWAY, Level::Protected, sentence).about(&Names::from_iter([member]));
+    Some(note.with_command(format!("apelora member move-back {member}")))
 }
 
 fn health(server: &Server<'_>) -> Option<Draft> {

@@ -1,5 +1,6 @@
 //! Tests the verdict on small, written-out clusters. The simulation of `apelora-fencing` tests its promises.
 
+mod first_glance;
 mod hosts;
 mod network_lease;
 
@@ -82,6 +83,7 @@ fn member(name: &str) -> Member {
         instances: Vec::new(),
         forecast: Some(Forecast::default()),
         network_lease: None,
+        away: None,
     };
     Member {
         status,
@@ -139,7 +141,8 @@ impl Cluster {
 
     fn refuse(&mut self, names: &[&str], reason: &str) {
         for name in names {
-            self.member(name).status.forecast.as_mut().unwrap().refusals.push(reason.into());
+            // A member that has failed has no forecast.
+            self.member(name).status.forecast.iter_mut().for_each(|it| it.refusals.push(reason.into()));
         }
     }
 
@@ -152,7 +155,7 @@ impl Cluster {
         member
     }
 
-    fn judge<T>(&self, watch: Option<LeaderView<'_>>, judge: fn(&Facts<'_>) -> T) -> T {
+    fn judge<T>(&self, watch: Option<LeaderView<'_>>, judge: impl FnOnce(&Facts<'_>) -> T) -> T {
         let entry = |member: &Member| MappedStatus {
             member: member.status.member.clone(),
             provider: "redfish".into(),

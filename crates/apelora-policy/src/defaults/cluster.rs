@@ -15,6 +15,9 @@ pub(super) const CLUSTER: &[BuiltInRule<'static>] = &[
         &[
             ("GET", "/apelora/v1/status"),
             ("GET", "/apelora/v1/instances"),
+            ("GET", "/apelora/v1/capacity"),
+            ("GET", "/apelora/v1/availability"),
+            ("GET", "/apelora/v1/incidents"),
             ("GET", "/apelora/v1/members"),
             ("GET", "/apelora/v1/members/{member}"),
             ("GET", "/apelora/v1/members/{member}/explain"),
@@ -74,8 +77,13 @@ pub(super) const CLUSTER: &[BuiltInRule<'static>] = &[
         &[("POST", "/apelora/v1/disable")],
     )
     .with_deprecated(DEPRECATED_ADMIN),
-    rule(rule_names::AUDIT_GET, SYSTEM_READER, "Read the audit trail.", &[("GET", "/apelora/v1/audit")])
-        .with_deprecated(DEPRECATED_READER),
+    rule(
+        rule_names::AUDIT_GET,
+        SYSTEM_READER,
+        "Read the audit trail.",
+        &[("GET", "/apelora/v1/audit"), ("GET", "/apelora/v1/incidents/{incident}")],
+    )
+    .with_deprecated(DEPRECATED_READER),
     rule(
         rule_names::SETTINGS_GET,
         SYSTEM_READER,

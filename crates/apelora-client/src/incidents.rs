@@ -1,0 +1,38 @@
+//! Client methods for incidents and availability. A server that is too old gives [`ClientError::Unsupported`].
+
+use apelora_api::{Availability, IncidentDetail, Incidents};
+
+use crate::client::segment;
+use crate::{Client, ClientError};
+
+const INCIDENTS: &str = "/apelora/v1/incidents";
+
+impl Client {
+    /// Reads up to `limit` incidents of one member or of all, newest first. `marker` is the id before the first.
+    pub async fn incidents(
+        &self,
+        member: Option<&str>,
+        marker: Option<&str>,
+        limit: u32,
+    ) -> Result<Incidents, ClientError> {
+        let mut path = format!("{INCIDENTS}?limit={limit}");
+        for (name, value) in [("member", member), ("marker", marker)] {
+            if let Some(value) = value {
+                path += &format!("&{name}={}", segment("the member", value)?);
+            }
+        }
+        self.get_json(path).await.map_err(|error| error.unsupported_if_404("incidents"))
+    }
+
+    /// Reads an incident with its steps.
+    pub async fn incident(&self, id: &str) -> Result<IncidentDetail, ClientError> {
+        let path = format!("{INCIDENTS}/{}", segment("the incident", id)?);
+        self.get_json(path).await.map_err(|error| error.explain_older_server("incidents"))
+    }
+
+    /// Reads the downtime of all servers and instances.
+    pub async fn availability(&self) -> Result<Availability, ClientError> {
+        let availability = self.get_json("/apelora/v1/availability".to_owned()).await;
+        availability.map_err(|error| error.unsupported_if_404("the availability"))
+    }
+}

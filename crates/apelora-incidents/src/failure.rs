@@ -1,0 +1,211 @@
+//! The failures of servers, their ids and their summaries.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use apelora_api::{AuditRow, Incident, IncidentStart, IncidentState, OpenEnum};
+use apelora_fencing::outage::{Cause, INCIDENT_ENDED, InstanceEnd, Outage, ServerDowntime, UnixTime};
+use apelora_fencing::time::format_downtime;
+use apelora_fencing::{Incarnation, MemberName};
+use time::PrimitiveDateTime;
+use time::format_description::BorrowedFormatItem;
+use time::macros::format_description;
+
+use crate::clock::{iso, unix_time, utc};
+
+const ID_TIME: &[BorrowedFormatItem<'_>] = format_description!("[year][month][day]-[hour][minute][second]");
+/// How long after a failure's end its last messages and warnings may come.
+const AFTERMATH_SECS: u64 = 1_800;
+/// How long before a proof the first record of its failure is looked for.
+const LEAD_SECS: u64 = 3_600;
+
+/// A stored proof that a member was off.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PastProof {
+    /// The member.
+    pub member: MemberName,
+    /// The incarnation that the proof was for.
+    pub incarnation: Incarnation,
+    /// When it was stored.
+    pub at: UnixTime,
+}
+
+/// One failure of a server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    pub(crate) outage: Outage,
+    pub(crate) server: ServerDowntime,
+    /// Whether the leader has followed it. Otherwise only its proof and the rows around that are known.
+    pub(crate) is_followed: bool,
+    /// When the member's next absence began.
+    pub(crate) next_at: Option<UnixTime>,
+}
+
+/// Returns the failures among `outages`, and those of the `proofs` that no outage covers, newest first.
+pub fn failures(outages: Vec<Outage>, mut proofs: Vec<PastProof>) -> Vec<Failure> {
+    let mut members: BTreeMap<MemberName, Vec<Failure>> = BTreeMap::new();
+    for outage in outages {
+        let Some(server) = outage.server.clone() else { continue };
+        let own = members.entry(outage.member.clone()).or_default();
+        own.push(Failure { outage, server, is_followed: true, next_at: None });
+    }
+    proofs.retain(|proof| {
+        members.get(&proof.member).is_none_or(|own| !own.iter().any(|it| it.covers(proof.at)))
+    });
+    proofs.sort_by(|a, b| (&a.member, a.at).cmp(&(&b.member, b.at)));
+    proofs.dedup_by(|later, first| (&later.member, later.incarnation) == (&first.member, first.incarnation));
+    for PastProof { member, at, .. } in proofs {
+        let server = ServerDowntime {
+            from: at,
+            is_estimated: true,
+            until: None,
+            is_removed: false,
+            has_stopped: true,
+        };
+        let outage = Outage {
+            member: member.clone(),
+            noticed_at: at,
+            server: None,
+            cause: Cause::Unplanned,
+            instances: Vec::new(),
+        };
+        members.entry(member).or_default().push(Failure {
+            outage,
+            server,
+            is_followed: false,
+            next_at: None,
+        });
+    }
+    let mut all = Vec::new();
+    for mut own in members.into_values() {
+        own.sort_by_key(|failure| failure.outage.noticed_at);
+        let mut next_at = None;
+        for mut failure in own.into_iter().rev() {
+            failure.next_at =
+                next_at.replace(failure.server.from.max(failure.outage.noticed_at.saturating_sub(60)));
+            all.push(failure);
+        }
+    }
+    all.retain(|failure| !failure.is_followed || failure.outage.is_incident());
+    all.sort_by(|a, b| b.key().cmp(&a.key()));
+    all
+}
+
+fn id(noticed_at: UnixTime, member: &str) -> String {
+    format!("{}-{member}", utc(noticed_at).format(ID_TIME).unwrap_or_default())
+}
+
+/// Returns the id of the incident that an audit row ends.
+pub fn id_in(row: &AuditRow) -> Option<String> {
+    let evidence = row.evidence.as_ref().filter(|_| row.action == INCIDENT_ENDED)?;
+    Some(id(evidence["noticed_at"].as_u64()?, row.member.as_deref()?))
+}
+
+/// Splits the id of an incident into its [key](Failure::key).
+pub fn parse_id(id: &str) -> Option<(UnixTime, &str)> {
+    let (time, member) = id.split_at_checked("20270115-032104".len())?;
+    Some((unix_time(PrimitiveDateTime::parse(time, ID_TIME).ok()?), member.strip_prefix('-')?))
+}
+
+impl Failure {
+    /// When it was noticed, and its member. That identifies and orders failures.
+    pub fn key(&self) -> (UnixTime, &str) {
+        (self.outage.noticed_at, self.outage.member.as_str())
+    }
+
+    /// The id of its incident.
+    pub fn id(&self) -> String {
+        id(self.outage.noticed_at, self.outage.member.as_str())
+    }
+
+    /// The member that failed.
+    pub const fn member(&self) -> &MemberName {
+        &self.outage.member
+    }
+
+    /// Whether the server was away at `at`, as far as that is known.
+    pub(crate) fn covers(&self, at: UnixTime) -> bool {
+        self.server.from <= at && self.server.until.is_none_or(|until| at <= until)
+    }
+
+    /// When the server was back and no instance was down any more.
+    pub(crate) fn ended_at(&self) -> Option<UnixTime> {
+        let mut instances = self.outage.instances.iter();
+        instances.try_fold(self.server.until?, |latest, instance| Some(latest.max(instance.until()?)))
+    }
+
+    /// The time whose audit rows may belong to it.
+    pub fn window(&self, now: UnixTime) -> Range<UnixTime> {
+        let from =
+            if self.is_followed { self.server.from } else { self.server.from.saturating_sub(LEAD_SECS) };
+        let until = self.ended_at().map_or(now + 1, |end| end + AFTERMATH_SECS);
+        let next_at =
+            self.next_at.max(self.server.until.map(|until| until + 1)).filter(|_| self.next_at.is_some());
+        from..next_at.map_or(until, |next_at| until.min(next_at))
+    }
+
+    pub(crate) const fn start(&self) -> IncidentStart {
+        match (self.is_followed, self.server.is_estimated) {
+            (false, _) => IncidentStart::FirstRecord,
+            (true, true) => IncidentStart::Estimate,
+            (true, false) => IncidentStart::LastAnswer,
+        }
+    }
+
+    /// Returns how many instances were seen running at home or elsewhere, and when the last of them was.
+    pub(crate) fn started(&self, is_at_home: bool) -> Option<(usize, UnixTime)> {
+        let times = self.outage.instances.iter().filter_map(|instance| match &instance.end {
+            Some((at, InstanceEnd::Runs(member))) if (member == self.member()) == is_at_home => Some(*at),
+            _ => None,
+        });
+        Some((times.clone().count(), times.max()?))
+    }
+
+    /// Describes the failure for a list.
+    pub fn summary(&self, now: UnixTime) -> Incident {
+        let Self { outage, server, is_followed, .. } = self;
+        let state = match (server.until, self.ended_at()) {
+            (None, _) if !is_followed => IncidentState::Unknown,
+            (None, _) => IncidentState::ServerAway,
+            (Some(_), None) => IncidentState::InstancesDown,
+            (Some(_), Some(_)) => IncidentState::Ended,
+        };
+        let away_secs =
+            server.until.or(is_followed.then_some(now)).map(|until| until.saturating_sub(server.from));
+        Incident {
+            id: self.id(),
+            member: outage.member.to_string(),
+            state: OpenEnum::Known(state),
+            began_at: iso(server.from),
+            start: OpenEnum::Known(self.start()),
+            restarted_at: self.started(false).map(|(_, at)| iso(at)),
+            returned_at: server.until.map(iso),
+            away_secs,
+            instances_down: is_followed.then_some(outage.instances.len()),
+            longest_downtime_secs: outage.longest_instance_downtime(now).filter(|_| *is_followed),
+            sentence: self.sentence(away_secs, now),
+        }
+    }
+
+    fn sentence(&self, away_secs: Option<u64>, now: UnixTime) -> String {
+        let member = self.member();
+        let Some(away) = away_secs.map(format_downtime) else { return format!("{member} was proven off.") };
+        let server = match &self.server {
+            _ if !self.is_followed => return format!("{member} was away for at least {away}."),
+            ServerDowntime { until: None, .. } => format!("{member} has been away for {away}."),
+            ServerDowntime { is_removed: true, .. } => {
+                format!("{member} was away for {away}, and was removed.")
+            }
+            _ => format!("{member} was away for {away}."),
+        };
+        let longest = format_downtime(self.outage.longest_instance_downtime(now).unwrap_or_default());
+        let still_down = self.outage.instances.iter().filter(|instance| instance.end.is_none()).count();
+        match (still_down, self.outage.instances.len()) {
+            (0, 0) => format!("{server} No instance went down with it."),
+            (0, 1) => format!("{server} 1 instance was down for at most {longest}."),
+            (0, count) => format!("{server} {count} instances were down for at most {longest}."),
+            (1, _) => format!("{server} 1 instance is still down."),
+            (count, _) => format!("{server} {count} instances are still down."),
+        }
+    }
+}

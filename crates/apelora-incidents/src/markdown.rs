@@ -1,0 +1,77 @@
+//! Writes an incident as Markdown, for a report.
+
+use std::fmt::Write as _;
+
+use apelora_api::{Incident, IncidentDetail, IncidentStart};
+use apelora_fencing::foreign_text::quotable;
+use apelora_fencing::recovery::InstanceId;
+use apelora_fencing::time::format_downtime;
+
+use crate::clock::{format_offset, readable};
+
+/// Says which way the durations of an incident may be wrong: `at most` or `at least`.
+pub fn limit_word(incident: &Incident) -> &'static str {
+    if incident.start == IncidentStart::FirstRecord { "at least" } else { "at most" }
+}
+
+/// Writes an incident as Markdown with tables. Times are in UTC.
+pub fn markdown(detail: &IncidentDetail) -> String {
+    let IncidentDetail { incident, steps, instances, records, notes } = detail;
+    let mut text = format!(
+        "# Failure of {}, {} UTC\n\n{}\n\nIncident {}\n\n## Timeline\n\n| Time (UTC) | After | What happened | By |\n|---|--:|---|---|\n",
+        escape(&incident.member),
+        readable(&incident.began_at),
+        escape(&incident.sentence),
+        escape(&incident.id),
+    );
+    for step in steps {
+        let actor = escape(step.actor.as_deref().unwrap_or_default());
+        let _ = writeln!(
+            text,
+            "| {} | {} | {} | {actor} |",
+            readable(&step.at),
+            format_offset(step.after_secs),
+            escape(&step.sentence)
+        );
+    }
+    if !instances.is_empty() {
+        let _ = writeln!(
+            text,
+            "\n## Instances\n\n| Instance | Down for {} | Went to | Outcome |\n|---|--:|---|---|",
+            limit_word(incident)
+        );
+    }
+    for instance in instances {
+        let cells = [
+            InstanceId::label(&instance.project, &instance.name),
+            instance.downtime_secs.map(format_downtime).unwrap_or_default(),
+            instance.moved_to.clone().unwrap_or_default(),
+            instance.sentence.clone(),
+        ];
+        let _ = writeln!(text, "| {} |", cells.map(|cell| escape(&cell)).join(" | "));
+    }
+    if !records.is_empty() {
+        text.push_str("\n## Evidence\n\n| Time (UTC) | Source | Result | Details |\n|---|---|---|---|\n");
+    }
+    for row in records.iter().flat_map(|record| record.evidence.iter().flatten()) {
+        let cells = [readable(&row.at), escape(row.kind.as_str()), escape(&row.outcome), escape(&row.detail)];
+        let _ = writeln!(text, "| {} |", cells.join(" | "));
+    }
+    text.push_str("\n## Notes\n\n");
+    for note in notes {
+        let _ = writeln!(text, "- {}", escape(note));
+    }
+    text
+}
+
+/// Makes `text` one line that Markdown shows as it is, without links, mentions or HTML.
+fn escape(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in quotable(text).chars() {
+        if "\\*_[]<>|~#&$@!".contains(c) {
+            escaped.push('\\');
+        }
+        escaped.push(c);
+    }
+    escaped
+}

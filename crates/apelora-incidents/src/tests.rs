@@ -1,0 +1,211 @@
+use apelora_api::{AuditRow, Downtime, IncidentState, WatchedPeriod};
+use apelora_fencing::Incarnation;
+use apelora_fencing::outage::{Cause, Gap, InstanceDowntime, InstanceEnd, Outage, ServerDowntime};
+use serde_json::{Value, json};
+
+use super::*;
+
+/// 2027-01-15 08:00:00 UTC.
+const T: u64 = 1_800_000_000;
+const DAY: u64 = 86_400;
+
+/// s3 is away from `from` to `until`, and `web` runs on s1 a minute after the start.
+fn outage(from: u64, until: Option<u64>, cause: Cause) -> Outage {
+    let end = Some((from + 60, InstanceEnd::Runs("s1".into())));
+    Outage {
+        member: "s3".into(),
+        noticed_at: from + 25,
+        server: Some(ServerDowntime {
+            from,
+            is_estimated: false,
+            until,
+            is_removed: false,
+            has_stopped: true,
+        }),
+        cause,
+        instances: vec![InstanceDowntime { project: "default".into(), name: "web".into(), from, end }],
+    }
+}
+
+fn proof(incarnation: u64, at: u64) -> PastProof {
+    PastProof { member: "s3".into(), incarnation: Incarnation(incarnation), at }
+}
+
+fn row(at: u64, user: &str, action: &str, outcome: &str, evidence: &Value) -> AuditRow {
+    let member = (!action.starts_with("maintenance")).then_some("s3");
+    let row = json!({
+        "seq": at, "uuid": "", "at": clock::iso(at), "user": user, "project": "", "scope": "system", "action": action,
+        "outcome": outcome, "member": member, "summary": format!("{action}."), "evidence": evidence,
+    });
+    serde_json::from_value(row).unwrap()
+}
+
+fn own_row(at: u64, action: &str, evidence: &Value) -> AuditRow {
+    row(at, "system:worker", action, "success", evidence)
+}
+
+fn timeline(detail: &IncidentDetail) -> Vec<(u64, &str)> {
+    detail.steps.iter().map(|step| (step.after_secs, step.sentence.as_str())).collect()
+}
+
+#[test]
+fn a_proof_is_an_incident_only_if_no_outage_covers_it() {
+    let outages =
+        vec![outage(T, Some(T + 300), Cause::Unplanned), outage(T + DAY, None, Cause::Planned(T + DAY))];
+    let proofs = vec![proof(1, T - 2 * DAY), proof(1, T - DAY), proof(2, T + 55), proof(3, T + DAY + 90)];
+    let ids: Vec<_> = failures(outages, proofs).iter().map(Failure::id).collect();
+    assert_eq!(ids, ["20270115-080025-s3", "20270113-080000-s3"]);
+    assert_eq!(parse_id(&ids[0]), Some((T + 25, "s3")));
+    for text in ["s3", "20270115-080025", "20271315-080025-s3", "2027011é-080025-s3", "20270115-08002é"] {
+        assert_eq!(parse_id(text), None, "{text}");
+    }
+}
+
+#[test]
+fn the_steps_name_who_was_told_and_who_acted() {
+    let failure = &failures(vec![outage(T, Some(T + 300), Cause::Unplanned)], Vec::new())[0];
+    let told = |incident: &str| json!({"incident": incident, "target": "pager", "title": "All clear"});
+    let hold = |name: &str| json!({"entry": {"type": name, "reason": "mine"}});
+    let rows = [
+        own_row(T + 25, "cluster.member.silent", &json!({})),
+        row(T + 30, "ann", "maintenance.asserted", "success", &hold("power_lock")),
+        row(T + 31, "bob", "maintenance.asserted", "success", &hold("legal_hold")),
+        row(T + 40, "system:worker", "cluster.member.power_off", "refused", &json!({})),
+        row(T + 45, "system:worker", "cluster.member.power_off", "refused", &json!({})),
+        own_row(T + 299, "cluster.member.returned", &json!({})),
+        own_row(T + 400, "notify.message.delivered", &told(&failure.id())),
+        own_row(T + 401, "notify.message.delivered", &told("another")),
+        row(T + 500, "ann", "cluster.bmc.trusted", "success", &json!({})),
+    ];
+    let detail = detail(failure, &rows, Vec::new(), T + DAY);
+    let expected = [
+        (0, "s3 answers for the last time."),
+        (25, "Apelora finds s3 silent."),
+        (30, "A power lock is placed: mine"),
+        (40, "cluster.member.power_off. This is recorded 2 times."),
+        (60, "1 instance runs again on other servers."),
+        (300, "s3 is back."),
+        (400, "pager is told: All clear."),
+    ];
+    assert_eq!(timeline(&detail), expected);
+    assert_eq!(
+        (detail.steps[2].actor.as_deref(), detail.steps[6].target.as_deref()),
+        (Some("ann"), Some("pager"))
+    );
+    assert_eq!(detail.incident.sentence, "s3 was away for 5 min. 1 instance was down for at most 60 s.");
+    assert_eq!(
+        (detail.instances[0].moved_to.as_deref(), detail.instances[0].downtime_secs),
+        (Some("s1"), Some(60))
+    );
+}
+
+#[test]
+fn the_rows_of_a_failure_end_where_the_next_one_begins() {
+    let outages = vec![outage(T, Some(T + 300), Cause::Unplanned), outage(T + 400, None, Cause::Unplanned)];
+    let windows: Vec<_> = failures(outages, Vec::new()).iter().map(|it| it.window(T + 900)).collect();
+    assert_eq!(windows, [T + 400..T + 901, T..T + 400]);
+}
+
+#[test]
+fn a_failure_from_before_the_upgrade_shows_lower_limits() {
+    let failure = &failures(Vec::new(), vec![proof(1, T)])[0];
+    assert_eq!(failure.summary(T + DAY).state, IncidentState::Unknown);
+    let restart = |name: &str, step: &str| json!({"project": "default", "instance": name, "step": step, "start": true, "target": "s1", "detail": "It is tied; wait."});
+    let rows = [
+        row(
+            T - 900,
+            "system:worker",
+            "cluster.member.power_off",
+            "refused",
+            &json!({"guards": {"offline_s": 99.0}}),
+        ),
+        own_row(T - 800, "cluster.member.returned", &json!({})),
+        own_row(
+            T,
+            "cluster.member.power_off",
+            &json!({"guards": {"offline_s": 30.2}, "times": {"intent_at": clock::iso(T - 2)}}),
+        ),
+        own_row(T + 8, "cluster.member.recovered", &restart("web", "done")),
+        row(T + 8, "system:worker", "cluster.member.recovered", "refused", &restart("gpu", "stays")),
+        row(
+            T + 600,
+            apelora_maintenance::CONDUCTOR,
+            "maintenance.released",
+            "success",
+            &json!({"entry": {"type": "fault"}}),
+        ),
+    ];
+    let detail = detail(failure, &rows, Vec::new(), T + DAY);
+    assert_eq!(
+        timeline(&detail),
+        [
+            (0, "s3 is Offline already."),
+            (40, "1 instance runs again on other servers."),
+            (632, "s3 is back.")
+        ]
+    );
+    assert_eq!(detail.incident.sentence, "s3 was away for at least 10 min 32 s.");
+    assert_eq!(detail.incident.id, failure.id());
+    let instances: Vec<_> =
+        detail.instances.iter().map(|it| (it.downtime_secs, it.sentence.as_str())).collect();
+    assert_eq!(instances, [(Some(40), "It was restarted on s1."), (None, "It could not move: it is tied.")]);
+    assert!(markdown(&detail).contains("| Down for at least |"));
+}
+
+#[test]
+fn other_peoples_text_stays_text_in_markdown() {
+    let failure = &failures(vec![outage(T, None, Cause::Unplanned)], Vec::new())[0];
+    let lock = json!({"entry": {"type": "power_lock", "reason": "a|b\n# <img src=x> ![x](y) `rm`"}});
+    let text = markdown(&detail(
+        failure,
+        &[row(T + 9, "*ann*", "maintenance.asserted", "success", &lock)],
+        Vec::new(),
+        T + 99,
+    ));
+    let line = r"| 2027-01-15 08:00:09 | +0:09 | A power lock is placed: a\|b \# \<img src=x\> \!\[x\](y) 'rm' | \*ann\* |";
+    assert!(text.lines().any(|other| other == line), "{text}");
+}
+
+#[test]
+fn downtime_is_split_by_period_and_cause() {
+    let now = T + 100 * DAY;
+    let outages = [
+        outage(now - 95 * DAY, Some(now - 95 * DAY + 500), Cause::Planned(0)),
+        // It straddles the start of the shortest period.
+        outage(now - 30 * DAY - 100, Some(now - 30 * DAY + 200), Cause::Unplanned),
+        outage(now - 1_000, Some(now - 600), Cause::Overrun(now - 700)),
+        // Its last heartbeat is from before the return, and it has not ended.
+        outage(now - 610, None, Cause::Unplanned),
+    ];
+    let input = AvailabilityInput {
+        now,
+        known_since: Some(T),
+        outages: &outages,
+        gaps: &[Gap { from: now - 50 * DAY, until: now - 49 * DAY }],
+        members: &["s1", "s3"],
+        instances: &[("shop", "db")],
+    };
+    let result = availability(&input);
+    let downtime = |days, outages, unplanned_secs, planned_secs| Downtime {
+        days,
+        outages,
+        unplanned_secs,
+        planned_secs,
+    };
+    assert_eq!(result.servers[0].within(365), downtime(365, 0, 0, 0));
+    assert_eq!(
+        result.servers[1].periods,
+        [downtime(30, 3, 900, 300), downtime(90, 3, 1_000, 300), downtime(365, 4, 1_000, 800)]
+    );
+    assert_eq!(
+        result.instances[0].periods,
+        [downtime(30, 2, 60, 60), downtime(90, 3, 120, 60), downtime(365, 4, 120, 120)]
+    );
+    assert_eq!(result.instances[1].name, "db");
+    let year =
+        WatchedPeriod { days: 365, watched_secs: 99 * DAY, not_watched_secs: DAY, unknown_secs: 265 * DAY };
+    assert_eq!((result.periods[0].watched_secs, result.periods[2]), (30 * DAY, year));
+
+    let never = availability(&AvailabilityInput { known_since: None, ..input });
+    assert_eq!((never.periods[0].watched_secs, never.periods[0].unknown_secs), (0, 30 * DAY));
+}

@@ -1,0 +1,95 @@
+//! Tests the short title, the instances that are away, and the capacity.
+
+use apelora_fencing::restart_plan::{Capacity, FreeMemory, Instance, MemberCapacity, Scheduler};
+use apelora_fencing::status::AwayInstances;
+
+use super::*;
+
+const GIB: u64 = 1 << 30;
+
+#[test]
+fn the_title_has_at_most_two_sentences_and_names_no_instance() {
+    let mut cluster = Cluster::new();
+    assert_eq!(cluster.verdict().title(), "4 of 4 servers are protected. Nothing is needed from you.");
+    let moved = InstanceStatus { step: Some("done".into()), ..instance("db", "s4") };
+    let down = |name| InstanceStatus {
+        activity: Some("down".into()),
+        needs_person: true,
+        ..staying(name, "s3", "local_storage")
+    };
+    cluster.fail("s3", MemberState::ProvenOff, true).status.instances =
+        vec![down("cache"), moved, down("licence")];
+    let brief = cluster.verdict().brief;
+    assert_eq!((&*brief.title, brief.restarted), ("s3 is off. 2 instances are down.", vec!["db".to_owned()]));
+    cluster.fail("s2", MemberState::NotProvenOff, true);
+    assert_eq!(cluster.verdict().title(), "s2 is not proven off, and s3 is off. 2 instances are down.");
+    cluster.fail("s1", MemberState::NotProvenOff, true);
+    assert_eq!(cluster.verdict().title(), "3 servers have failed. 2 instances are down.");
+}
+
+#[test]
+fn instances_that_are_away_are_a_note_for_a_week() {
+    let mut cluster = Cluster::new();
+    for is_recent in [true, false] {
+        cluster.member("s3").status.away = Some(AwayInstances { names: vec!["db".to_owned()], is_recent });
+        let status = cluster.verdict();
+        assert_eq!((status.level(), &status.servers[2].away), (Level::Protected, &vec!["db".to_owned()]));
+        let command = status.findings.first().and_then(|note| note.command.as_deref());
+        assert_eq!(command, is_recent.then_some("apelora member move-back s3"));
+    }
+}
+
+/// Returns the capacity of a cluster in which s3 runs instances with these limits. Each server has 64 GiB.
+fn capacity_with(
+    cluster: &Cluster,
+    free_gib: [Option<u64>; 4],
+    is_vm: bool,
+    limits_gib: &[u64],
+) -> apelora_api::Capacity {
+    let member = |(name, free): (&str, Option<u64>)| MemberCapacity {
+        member: name.into(),
+        in_maintenance: false,
+        architectures: vec!["x86_64".to_owned()],
+        groups: Vec::new(),
+        scheduler: Scheduler::All,
+        free: free.map(|gib| FreeMemory { ordinary: gib * GIB, hugepages: 0 }),
+        health: None,
+    };
+    let reading = Capacity {
+        members: NAMES.into_iter().zip(free_gib).map(member).collect(),
+        total_memory: NAMES.map(|name| (name.into(), 64 * GIB)).into(),
+        ..Capacity::default()
+    };
+    let stored = |(i, gib): (usize, &u64)| Instance {
+        is_vm,
+        memory: Some(gib * GIB),
+        ..Instance::new("default", &format!("i{i}"), "s3".into())
+    };
+    let inventory: Vec<_> = limits_gib.iter().enumerate().map(stored).collect();
+    cluster.judge(None, |facts| capacity(facts, Some(&reading), &Vec::from_iter(&inventory)))
+}
+
+#[test]
+fn the_headroom_is_what_every_server_can_grow_before_a_machine_lacks_room() {
+    let mut cluster = Cluster::new();
+    cluster.member("s3").status.instances = vec![instance("i0", "s3"), instance("i1", "s3")];
+    let free = [Some(20), Some(11), Some(50), Some(2)];
+    // With 3 GiB less, s1 takes 16 and s2 takes 8.
+    let capacity = capacity_with(&cluster, free, true, &[16, 8]);
+    assert_eq!((capacity.headroom_bytes, capacity.tightest.as_deref()), (Some(3 * GIB), Some("s3")));
+    assert_eq!(capacity.title, "Restarts fit until each server uses about 3 GiB more.");
+    assert_eq!(
+        (capacity.servers[0].used_bytes, capacity.servers[2].restarts[0].bytes),
+        (Some(44 * GIB), 16 * GIB)
+    );
+
+    assert_eq!(capacity_with(&cluster, free, false, &[16, 80]).title, "Memory does not limit any restart.");
+    let unread = capacity_with(&cluster, [Some(20), None, Some(50), Some(2)], true, &[16]);
+    assert_eq!(
+        (unread.headroom_bytes, unread.servers[1].unknown_because.as_deref()),
+        (None, Some("not read"))
+    );
+    cluster.member("s3").status.instances = vec![staying("i0", "s3", "no_room")];
+    let short = capacity_with(&cluster, free, true, &[32]);
+    assert!(short.is_short && short.servers[2].restarts[0].target.is_none(), "{short:?}");
+}
