@@ -4,6 +4,7 @@ use apelora_api::{AuditRow, AuditTrail};
 use maud::{Markup, html};
 
 use crate::audit_text::{self, hold_of, text_of};
+use crate::form::folded_filter;
 use crate::headline::Headline;
 use crate::layout::{Section, Viewer};
 use crate::member_state::Tone;
@@ -76,7 +77,7 @@ pub fn audit(viewer: &Viewer, trail: &AuditTrail, filter: &AuditFilter) -> Strin
     };
     let content = html! {
         (Headline::new(Tone::Fine, title).render(None))
-        (filter_form(filter))
+        (folded_filter(filter.0.iter().any(|(name, _)| *name != "marker"), &filter_form(filter)))
         @if !trail.audit.is_empty() {
             section #rows.card {
                 ol.audit { @for row in &trail.audit { li id=(format!("row-{}", row.seq)) { (row_details(clock, row)) } } }

@@ -42,7 +42,10 @@ pub(crate) fn describe(row: &AuditRow) -> String {
     };
     let Some(entry_type) = entry_type else { return sentence(&row.summary) };
     let reference = text_of(entry, "reference").map(|text| format!(" ({text})")).unwrap_or_default();
-    let reason = text_of(entry, "reason").map(|text| format!(": {text}")).unwrap_or_default();
+    // A fault's reason says that the server is out of service, which is no longer true.
+    let is_over = entry_type == entry_types::FAULT && verb == "released";
+    let reason =
+        text_of(entry, "reason").filter(|_| !is_over).map(|text| format!(": {text}")).unwrap_or_default();
     let cause =
         text_of(row.evidence.as_ref(), "cause").map(|text| format!(" because {text}")).unwrap_or_default();
     sentence(&format!("{} {verb}{cause}{reference}{reason}", type_name(entry_type)))

@@ -1,16 +1,22 @@
 //! Renders the timeline of a server failure, with its evidence.
 
-use apelora_api::{FenceRecord, Instance, MemberDetail, OpenEnum, Recovery, StoredProof};
+use apelora_api::{
+    FenceRecord, Incident, IncidentStart, IncidentState, Instance, MemberDetail, OpenEnum, Recovery,
+    StoredProof,
+};
 use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::stored_rows::{EvidenceTopic, RecordStatus};
+use apelora_incidents::format_offset;
+use apelora_maintenance::json::parse_iso;
 use maud::{Markup, html};
 
+use crate::incidents::incident_url;
 use crate::text::{count, prose, sentence, server_url, url_encode};
-use crate::time_format::{PageTime, format_secs};
+use crate::time_format::PageTime;
 use crate::{documents, network_lease};
 
 const REPAIR_RUNBOOK: &str = "runbooks/night#bring-a-failed-server-back";
@@ -18,6 +24,7 @@ const REPAIR_RUNBOOK: &str = "runbooks/night#bring-a-failed-server-back";
 /// The progress of a timeline step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum StepProgress {
+    Failed,
     Done,
     InProgress,
     Stuck,
@@ -29,6 +36,7 @@ impl StepProgress {
     /// Returns the CSS class and the label for screen readers.
     const fn class_and_label(self) -> (&'static str, &'static str) {
         match self {
+            Self::Failed => ("failed", "the failure"),
             Self::Done => ("done", "done"),
             Self::InProgress => ("now-at", "in progress"),
             Self::Stuck => ("stuck", "stuck"),
@@ -50,15 +58,36 @@ fn step(progress: StepProgress, text: impl Into<String>, note: Option<Markup>) -
     FailureStep { progress, text: text.into(), note }
 }
 
-/// Shows what was done about a failed server.
-pub(crate) fn card(clock: PageTime, detail: &MemberDetail, on_own_page: bool) -> Markup {
+/// Shows times with their distance from the start of the incident, so that all steps are on one clock.
+#[derive(Clone, Copy)]
+struct Stopwatch<'a> {
+    clock: PageTime,
+    incident: Option<&'a Incident>,
+}
+
+impl Stopwatch<'_> {
+    fn at(self, at: &str) -> Markup {
+        let offset =
+            || u64::try_from((parse_iso(at)? - parse_iso(&self.incident?.began_at)?).whole_seconds()).ok();
+        html! { (self.clock.time_of_day(at)) @if let Some(secs) = offset() { " " span.offset { (format_offset(secs)) } } }
+    }
+}
+
+/// Shows what was done about a failed server. `incidents` include its present one, once that has begun.
+pub(crate) fn card(
+    clock: PageTime,
+    detail: &MemberDetail,
+    incidents: &[Incident],
+    on_own_page: bool,
+) -> Markup {
     let name = &detail.member.name;
+    let incident = incidents.iter().find(|it| it.member == *name && it.state == IncidentState::ServerAway);
     let id = format!("failure-{}", url_encode(name));
     html! {
         section.card id=(id) {
             h2 { @if on_own_page { "What was done" } @else { "What was done about " (name) } }
             ol.steps {
-                @for FailureStep { progress, text, note } in steps(clock, detail) {
+                @for FailureStep { progress, text, note } in steps(Stopwatch { clock, incident }, detail) {
                     @let (class, label) = progress.class_and_label();
                     li.(class) {
                         (text) span.unseen { " (" (label) ")" }
@@ -68,7 +97,10 @@ pub(crate) fn card(clock: PageTime, detail: &MemberDetail, on_own_page: bool) ->
             }
             @if on_own_page { (moved_instances(detail)) }
             @if let Some(evidence) = evidence(clock, detail) { p.quiet { (evidence) } }
-            @if !on_own_page { p { a href=(server_url(name)) { "Everything about " (name) } } }
+            p.links {
+                @if let Some(incident) = incident { a href=(incident_url(&incident.id)) { "The incident" } " " }
+                @if !on_own_page { a href=(server_url(name)) { "Everything about " (name) } }
+            }
         }
     }
 }
@@ -85,31 +117,33 @@ fn current_proof(detail: &MemberDetail) -> Option<&StoredProof> {
     detail.proofs.iter().find(is_current).filter(|_| detail.member.fenced)
 }
 
-fn steps(clock: PageTime, detail: &MemberDetail) -> Vec<FailureStep> {
-    use StepProgress::{Done, InProgress, NeedsPerson, Pending, Stuck};
+fn steps(clock: Stopwatch<'_>, detail: &MemberDetail) -> Vec<FailureStep> {
+    use StepProgress::{Done, Failed, InProgress, NeedsPerson, Pending, Stuck};
     let record = current_record(detail);
-    let silent_since =
-        record.and_then(|record| clock.time_before(&record.intent_at, record.offline_for_secs));
-    let mut steps = vec![step(Done, "Stopped answering", silent_since)];
+    let mut steps = vec![match clock.incident {
+        Some(it) if it.start == IncidentStart::LastAnswer => {
+            step(Failed, "Last answer", Some(clock.at(&it.began_at)))
+        }
+        Some(it) => step(Failed, "Stopped answering, at the earliest", Some(clock.at(&it.began_at))),
+        None => step(Failed, "Stopped answering", None),
+    }];
     if let Some(record) = record {
-        let silent_for = format_secs(record.offline_for_secs);
-        let at = clock.time_of_day(&record.intent_at);
-        steps.push(step(Done, format!("Still silent after {silent_for}"), Some(at)));
+        steps.push(step(Done, "Still silent after the waiting time", Some(clock.at(&record.intent_at))));
     }
     if let Some(proof) = current_proof(detail) {
-        let proven_at = Some(clock.time_of_day(&proof.at));
+        let proven_at = Some(clock.at(&proof.at));
         match proof.kind.known() {
             Some(ProofKind::PowerOff) => {
                 let sent = record.filter(|record| record.sent == Some(true));
                 if let Some(sent_at) = sent.and_then(|record| record.permit_at.as_deref()) {
-                    steps.push(step(Done, "Switched off", Some(clock.time_of_day(sent_at))));
+                    steps.push(step(Done, "Switched off", Some(clock.at(sent_at))));
                 }
                 steps.push(step(Done, "Its BMC reads Off", proven_at));
             }
             Some(ProofKind::CutOff) => {
                 let bar = record.filter(|record| record.is_bar());
                 if let Some(barred_at) = bar.and_then(|record| record.permit_at.as_deref()) {
-                    steps.push(step(Done, "Its boot was barred", Some(clock.time_of_day(barred_at))));
+                    steps.push(step(Done, "Its boot was barred", Some(clock.at(barred_at))));
                 }
                 steps.push(step(Done, "Its network lease ended", proven_at));
             }
@@ -117,7 +151,7 @@ fn steps(clock: PageTime, detail: &MemberDetail) -> Vec<FailureStep> {
             Some(ProofKind::LeaseDead) => steps.push(step(Done, "Its storage lease ended", proven_at)),
             None => steps.push(step(Done, "Proven off", proven_at)),
         }
-        steps.push(restart_step(detail));
+        steps.push(restart_step(clock, detail));
     } else {
         let condition = &detail.member.condition;
         let is_open = |record: &&FenceRecord| record.final_at.is_none();
@@ -201,7 +235,7 @@ fn moved_instances(detail: &MemberDetail) -> Markup {
 }
 
 /// Builds the timeline step for restarting the server's instances.
-fn restart_step(detail: &MemberDetail) -> FailureStep {
+fn restart_step(clock: Stopwatch<'_>, detail: &MemberDetail) -> FailureStep {
     let restarts: Vec<_> = restarts(detail).collect();
     let (done, total) =
         (restarts.iter().filter(|(_, restart)| restart.step == RestartStep::Done).count(), restarts.len());
@@ -215,7 +249,11 @@ fn restart_step(detail: &MemberDetail) -> FailureStep {
     let needs_person = detail.member.condition.needs_person;
     match (done, total) {
         // A person may be needed only for the instances that cannot move.
-        (_, 1..) if done == total => step(StepProgress::Done, "Instances run elsewhere", note),
+        (_, 1..) if done == total => {
+            let at = clock.incident.and_then(|incident| incident.restarted_at.as_deref());
+            let note = html! { @if let Some(at) = at { (clock.at(at)) br; } (restart_counts(&restarts)) };
+            step(StepProgress::Done, "Instances run elsewhere", Some(note))
+        }
         (_, 0) if needs_person && !can_move && !detail.instances.is_empty() => {
             step(StepProgress::Stuck, "No instance can restart elsewhere", None)
         }

@@ -64,6 +64,16 @@ pub enum FormAction {
     StartWork,
     /// End planned work on a server by releasing its power lock.
     EndWork,
+    /// End the dry run.
+    Enable,
+    /// Go back to a dry run.
+    Disable,
+    /// Add a target of messages.
+    AddTarget,
+    /// Remove a target of messages.
+    RemoveTarget,
+    /// Send a test message.
+    TestTarget,
     /// Break or repair a server of the demo.
     Simulate,
 }
@@ -95,6 +105,13 @@ impl FormAction {
             Self::EndWork => {
                 "The work has ended. Once it has no power lock left, the server is switched off if it fails."
             }
+            Self::Enable => "Protection is enabled. The leading worker follows with its next pass.",
+            Self::Disable => {
+                "Protection is disabled. No power-off and no restart begins, and a failure needs you."
+            }
+            Self::AddTarget => "The target was added. Its row shows whether the first message arrives.",
+            Self::RemoveTarget => "The target was removed, with the messages that waited for it.",
+            Self::TestTarget => "The target has accepted the test message.",
             Self::Simulate => "Done. Within a minute or two, this page shows what Apelora does about it.",
         }
     }
@@ -136,6 +153,11 @@ pub(crate) fn text_field(refused: Option<&Form>, name: &str, label: &str, placeh
     html! {
         label.wide { (label) input name=(name) value=(submitted) placeholder=(placeholder) autocomplete="off" required; }
     }
+}
+
+/// Folds a page's filter `form` away unless it `is_set`, so that the list begins on the first screen.
+pub(crate) fn folded_filter(is_set: bool, form: &Markup) -> Markup {
+    html! { details #filters open[is_set] { summary { "Search and filter" } (form) } }
 }
 
 /// Shows the button that sends a form.

@@ -1,6 +1,6 @@
 //! The headline of a page: the current situation and what the user needs to do.
 
-use maud::{Markup, html};
+use maud::{Markup, PreEscaped, html};
 
 use crate::member_state::Tone;
 use crate::text::{prose, without_direction_controls};
@@ -14,16 +14,23 @@ pub(crate) struct Headline {
     title: String,
     /// Explanations, each one or more sentences.
     details: Vec<String>,
+    /// What follows them, as HTML.
+    rest: String,
 }
 
 impl Headline {
     pub(crate) fn new(tone: Tone, title: impl Into<String>) -> Self {
-        Self { tone, title: title.into(), details: Vec::new() }
+        Self { tone, title: title.into(), details: Vec::new(), rest: String::new() }
     }
 
     pub(crate) fn with_detail(mut self, detail: impl Into<String>) -> Self {
         self.details.push(detail.into());
         self
+    }
+
+    /// Ends the headline with `rest`, such as a list of names.
+    pub(crate) fn with_rest(self, rest: Markup) -> Self {
+        Self { rest: rest.into_string(), ..self }
     }
 
     /// Renders the headline, below the optional breadcrumb navigation.
@@ -33,6 +40,7 @@ impl Headline {
                 @if let Some(breadcrumbs) = breadcrumbs { p.trail { (breadcrumbs) } }
                 h1 { (without_direction_controls(&self.title)) }
                 @for detail in &self.details { p { (prose(detail)) } }
+                (PreEscaped(&self.rest))
             }
         }
     }

@@ -29,13 +29,15 @@ pub(crate) fn type_name(entry_type: &str) -> String {
     }
 }
 
-/// Shows an entry type in its colour.
+/// Shows an entry type in its colour. A legal hold and a power lock also have a sign of their own.
 pub(crate) fn type_tag(entry_type: &str) -> Markup {
-    let tone = match entry_type {
-        entry_types::FAULT | entry_types::HARDWARE_FAILURE => Tone::Wrong,
-        _ => Tone::Wait,
+    let class = match entry_type {
+        entry_types::FAULT | entry_types::HARDWARE_FAILURE => Tone::Wrong.class(),
+        entry_types::LEGAL_HOLD => "legal",
+        entry_types::POWER_LOCK => "power",
+        _ => Tone::Wait.class(),
     };
-    html! { span.tag.(tone.class()) { (type_name(entry_type)) } }
+    html! { span.tag.(class) { (type_name(entry_type)) } }
 }
 
 /// Shows who created a maintenance entry.

@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use apelora_api::{MaintenanceEntry, NodeEntry, NodeEntryPage};
 use maud::{Markup, html};
 
+use crate::form::folded_filter;
 use crate::headline::Headline;
 use crate::hold_filter::HoldFilter;
 use crate::hold_selection::is_releasable;
 use crate::hold_text::{author, period, reason, type_name, type_tag};
 use crate::layout::{Section, Viewer};
 use crate::member_state::{Tone, badge};
+use crate::nodes::ADD_HOLD_URL;
 use crate::pager::Pager;
 use crate::text::{count, node_link, node_name, url_encode, user_text};
 use crate::time_format::PageTime;
@@ -33,6 +35,8 @@ pub struct HoldsPage<'a> {
     pub active: &'a NodeEntryPage,
     /// The planned windows that match the filter.
     pub planned: &'a NodeEntryPage,
+    /// Whether the user may add holds to some nodes.
+    pub may_add: bool,
 }
 
 /// A card of the page, in the order in which they are shown.
@@ -66,7 +70,10 @@ pub fn holds(viewer: &Viewer, page: &HoldsPage<'_>) -> String {
     let content = html! {
         (headline(listed, filter).render(None))
         (verdict::problems(&Vec::from_iter(viewer.findings_on_holds.iter().flatten()), None))
-        (filter.form(viewer, &listed.maintenance))
+        div #tools.tools {
+            (folded_filter(filter.is_set(), &filter.form(viewer, &listed.maintenance)))
+            @if page.may_add { (add_form()) }
+        }
         (tabs(page))
         @if releasable > 0 {
             form #choose.cards action=(RELEASE_URL) {
@@ -86,6 +93,20 @@ pub fn holds(viewer: &Viewer, page: &HoldsPage<'_>) -> String {
         }
     };
     viewer.page(Some(Section::Holds), "Holds", &content)
+}
+
+/// Asks for the node that gets a new hold.
+fn add_form() -> Markup {
+    html! {
+        details #add-hold {
+            summary { "Add a hold" }
+            form.card.row action=(ADD_HOLD_URL) {
+                label.wide { "Name or UUID of the node" input name="node" required; }
+                button.main { "Next…" }
+                a.button href=(Section::Nodes.url()) { "Choose from the list" }
+            }
+        }
+    }
 }
 
 /// Groups and sorts the entries: holds with the newest first, planned windows with the next first, and the

@@ -1,14 +1,16 @@
 //! The Instances page: where each instance runs, and where it would go.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use apelora_api::{Activity, Instances, PlacedInstance, Status};
 use maud::{Markup, html};
 
-use crate::form::Form;
+use crate::form::{Form, folded_filter};
 use crate::headline::Headline;
 use crate::layout::{Section, Viewer};
 use crate::member_state::{Tone, badge};
 use crate::pager::Pager;
-use crate::text::{count, matches_search, prose, query_string, server_url};
+use crate::text::{count, join, matches_search, prose, query_string, server_url};
 use crate::verdict;
 
 /// Maximum number of instances per page.
@@ -55,6 +57,13 @@ impl InstanceFilter {
             && matches_search(&self.text, [&full_name, &instance.member].into_iter())
     }
 
+    /// Returns the matching instances. Those that are down come first.
+    fn apply<'a>(&self, all: &'a Instances) -> Vec<&'a PlacedInstance> {
+        let mut matching: Vec<_> = all.instances.iter().filter(|instance| self.matches(instance)).collect();
+        matching.sort_by_key(|instance| !instance.is_down());
+        matching
+    }
+
     /// The address of a page of the list. `page` is empty for the first.
     fn url(&self, page: &str) -> String {
         let pairs = [("text", &*self.text), ("member", &self.member), ("show", &self.show), ("page", page)];
@@ -64,15 +73,16 @@ impl InstanceFilter {
 
 /// Renders the Instances page.
 pub fn instances(viewer: &Viewer, status: &Status, all: &Instances, filter: &InstanceFilter) -> String {
-    let matching: Vec<_> = all.instances.iter().filter(|instance| filter.matches(instance)).collect();
+    let matching = filter.apply(all);
     let pager = Pager::new(&matching, PAGE_SIZE, filter.page);
     let content = html! {
         (headline(status, all).render(None))
-        (filter_form(filter))
+        (folded_filter(*filter != InstanceFilter { page: filter.page, ..InstanceFilter::default() }, &filter_form(filter)))
         @if !matching.is_empty() {
             section #instances.card {
                 h2 { (count(matching.len(), "instance")) (pager.position()) }
                 (table(status, pager.visible, true))
+                (causes(status, pager.visible))
             }
         } @else if !all.instances.is_empty() {
             p { "No instance matches. " a href=(Section::Instances.url()) { "Show all" } }
@@ -121,7 +131,7 @@ fn filter_form(filter: &InstanceFilter) -> Markup {
 /// Renders the card with the instances that are on the server `name` now.
 pub(crate) fn card(status: &Status, all: &Instances, name: &str) -> Markup {
     let filter = InstanceFilter { member: name.to_owned(), ..InstanceFilter::default() };
-    let matching: Vec<_> = all.instances.iter().filter(|instance| filter.matches(instance)).collect();
+    let matching = filter.apply(all);
     html! {
         section #instances.card {
             h2 { "Its instances" }
@@ -147,7 +157,7 @@ fn table(status: &Status, instances: &[&PlacedInstance], has_servers: bool) -> M
                         td data-label="Project" { (instance.project) }
                         @if has_servers { td data-label="Server" { a href=(server_url(&instance.member)) { (instance.member) } } }
                         td data-label="State" { (activity(status, instance)) }
-                        td.long data-label="After a failure" { (outlook(instance)) }
+                        td.long data-label="After a failure" { (outlook(status, instance)) }
                     }
                 }
             }
@@ -168,12 +178,41 @@ fn activity(status: &Status, instance: &PlacedInstance) -> Markup {
     }
 }
 
+/// Returns why the instance's server is not protected, if only that keeps the instance from moving.
+fn server_cause<'a>(status: &'a Status, instance: &PlacedInstance) -> Option<&'a str> {
+    let cause = status.server(&instance.member)?.cause.as_deref()?;
+    (!instance.protected
+        && !instance.is_down()
+        && instance.target.is_some()
+        && instance.sentence.contains(cause))
+    .then_some(cause)
+}
+
+/// Says once for each cause why servers are not protected, instead of in the row of each instance.
+fn causes(status: &Status, instances: &[&PlacedInstance]) -> Markup {
+    let mut servers: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for instance in instances {
+        if let Some(cause) = server_cause(status, instance) {
+            servers.entry(cause).or_default().insert(&instance.member);
+        }
+    }
+    html! {
+        @for (cause, servers) in servers {
+            p.quiet { "Not protected: " (join(&Vec::from_iter(servers))) ". For each, " (prose(cause)) "." }
+        }
+    }
+}
+
 /// Says where an instance would go, or why it would not.
-fn outlook(instance: &PlacedInstance) -> Markup {
+fn outlook(status: &Status, instance: &PlacedInstance) -> Markup {
     html! {
         @match &instance.target {
             _ if instance.is_down() => (prose(&instance.sentence)),
             Some(target) if instance.protected => { "Moves to " a href=(server_url(target)) { (target) } }
+            Some(target) if server_cause(status, instance).is_some() => {
+                "Not protected; its target is " a href=(server_url(target)) { (target) }
+                @if instance.left_stopped { ", where it stays stopped" }
+            }
             Some(target) if instance.left_stopped && instance.activity == Activity::Running => {
                 "Moves to " a href=(server_url(target)) { (target) } " and " b { "stays stopped" }
             }

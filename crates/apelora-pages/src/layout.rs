@@ -15,6 +15,10 @@ pub enum Section {
     Servers,
     /// The instances of the cluster.
     Instances,
+    /// The servers' memory.
+    Capacity,
+    /// The failures of servers, and the downtime.
+    Incidents,
     /// The maintenance entries of all nodes.
     Holds,
     /// All nodes.
@@ -27,14 +31,24 @@ pub enum Section {
 
 impl Section {
     /// All sections, in the order of the navigation.
-    pub const ALL: [Self; 6] =
-        [Self::Servers, Self::Instances, Self::Holds, Self::Nodes, Self::Audit, Self::Settings];
+    pub const ALL: [Self; 8] = [
+        Self::Servers,
+        Self::Instances,
+        Self::Capacity,
+        Self::Incidents,
+        Self::Holds,
+        Self::Nodes,
+        Self::Audit,
+        Self::Settings,
+    ];
 
     /// The address of the section's first page.
     pub const fn url(self) -> &'static str {
         match self {
             Self::Servers => "/ui/",
             Self::Instances => "/ui/instances",
+            Self::Capacity => "/ui/capacity",
+            Self::Incidents => "/ui/incidents",
             Self::Holds => "/ui/holds",
             Self::Nodes => "/ui/nodes",
             Self::Audit => "/ui/audit",
@@ -42,10 +56,17 @@ impl Section {
         }
     }
 
+    /// Whether the section is about the cluster, and so needs the right to read members.
+    pub const fn is_about_cluster(self) -> bool {
+        matches!(self, Self::Servers | Self::Instances | Self::Capacity | Self::Incidents)
+    }
+
     const fn name(self) -> &'static str {
         match self {
             Self::Servers => "Servers",
             Self::Instances => "Instances",
+            Self::Capacity => "Capacity",
+            Self::Incidents => "Incidents",
             Self::Holds => "Holds",
             Self::Nodes => "Nodes",
             Self::Audit => "Audit",
@@ -98,10 +119,10 @@ impl Viewer {
     #[must_use]
     pub fn with_verdict(mut self, status: Option<&Status>) -> Self {
         if let Some(status) = status.filter(|status| !status.has_cluster()) {
-            self.sections.retain(|section| !matches!(section, Section::Servers | Section::Instances));
+            self.sections.retain(|section| !section.is_about_cluster());
             return Self { findings_on_holds: Some(status.findings.clone()), ..self };
         }
-        let verdict = status.map_or("The state of the servers is not known.", |status| &status.headline);
+        let verdict = status.map_or("The state of the servers is not known.", Status::title);
         Self { verdict: Some(verdict.to_owned()), ..self }
     }
 

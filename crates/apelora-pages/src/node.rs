@@ -141,25 +141,23 @@ fn is_releasable(entry: &MaintenanceEntry, permissions: &HoldPermissions) -> boo
 }
 
 fn headline(name: &str, entries: &[&MaintenanceEntry], permissions: &HoldPermissions) -> Headline {
-    let releasable = entries.iter().filter(|entry| is_releasable(entry, permissions)).count();
-    match (entries.len(), releasable) {
-        (0, _) => Headline::new(Tone::Fine, format!("{name} is in service.")),
-        (1, 0) => Headline::new(Tone::Wait, format!("{name} is out of service. You cannot release it.")),
-        (1, _) => Headline::new(Tone::Wait, format!("{name} is out of service. You can release it.")),
-        (all, releasable) => {
-            let releasable_text = match releasable {
-                0 => "none".to_owned(),
-                count if count == all => "all".to_owned(),
-                count => count.to_string(),
-            };
-            Headline::new(
-                Tone::Wait,
-                format!(
-                    "{name} is out of service for {all} reasons. You can release {releasable_text} of them."
-                ),
-            )
-            .with_detail("It returns to service when the last one is released.")
+    let mut headline = match entries.len() {
+        0 => return Headline::new(Tone::Fine, format!("{name} is in service.")),
+        1 => Headline::new(Tone::Wait, format!("{name} is out of service.")),
+        all => Headline::new(Tone::Wait, format!("{name} is out of service for {all} reasons."))
+            .with_detail("It returns to service when the last one is released."),
+    };
+    for (entry_type, warning) in [
+        (entry_types::LEGAL_HOLD, "It has a legal hold, so its data must be kept."),
+        (entry_types::POWER_LOCK, "It has a power lock, so somebody may be working on it."),
+    ] {
+        if entries.iter().any(|entry| entry.entry_type == entry_type) {
+            headline = headline.with_detail(warning);
         }
+    }
+    match entries.iter().any(|entry| is_releasable(entry, permissions)) {
+        true => headline,
+        false => headline.with_detail("You cannot release it."),
     }
 }
 

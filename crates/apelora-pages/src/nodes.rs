@@ -1,5 +1,6 @@
 //! The Nodes page: search all nodes, and add a hold to several at once.
 
+use apelora_api::NodeEntry;
 use apelora_maintenance::entry_types;
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -20,7 +21,7 @@ const SEARCH_BATCH_SIZE: usize = 1_000;
 /// The fields that the page shows or searches.
 const FIELDS: &str = "uuid,name,owner,lessee,provision_state,power_state,resource_class,description,maintenance,maintenance_reason";
 /// The page that adds a hold to the chosen nodes.
-const ADD_HOLD_URL: &str = "/ui/holds/add";
+pub(crate) const ADD_HOLD_URL: &str = "/ui/holds/add";
 
 /// A page of the node list of the Bare Metal API.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -88,17 +89,22 @@ impl NodesQuery {
 /// Renders the Nodes page.
 ///
 /// `matching` lists the nodes to show. If they do not fit on one page, only the first page is shown, with a
-/// "Next page" link. `may_add` says whether the user may add a hold to a node.
+/// "Next page" link. `may_add` says whether the user may add a hold to a node. `planned` are their planned windows.
 pub fn nodes(
     viewer: &Viewer,
     matching: &[Node],
+    planned: &[NodeEntry],
     filter: &NodesQuery,
     may_add: impl Fn(&Node) -> bool,
 ) -> String {
     let visible = &matching[..matching.len().min(PAGE_SIZE)];
     let selectable: Vec<bool> = visible.iter().map(may_add).collect();
     let has_checkboxes = selectable.contains(&true);
-    let table = table(visible, has_checkboxes.then_some(&selectable[..]));
+    let next_window = |node: &Node| {
+        let own = planned.iter().filter(|window| window.node.uuid == node.uuid);
+        own.filter_map(|window| window.entry.from()).min().map(|from| viewer.clock().date_and_time(from))
+    };
+    let table = table(visible, next_window, has_checkboxes.then_some(&selectable[..]));
     let content = html! {
         (headline(visible, is_page_full(matching), filter).render(None))
         (filter_form(filter))
@@ -178,7 +184,11 @@ fn display_reasons(node: &Node) -> String {
 }
 
 /// Renders a table of nodes. `selectable` says for each node whether it gets a checkbox.
-fn table(nodes: &[Node], selectable: Option<&[bool]>) -> Markup {
+fn table(
+    nodes: &[Node],
+    next_window: impl Fn(&Node) -> Option<Markup>,
+    selectable: Option<&[bool]>,
+) -> Markup {
     html! {
         table.stacked {
             thead { tr {
@@ -195,6 +205,7 @@ fn table(nodes: &[Node], selectable: Option<&[bool]>) -> Markup {
                         th scope="row" { a href=(node_url(&node.uuid)) { (name) } }
                         td data-label="Service" {
                             @if node.maintenance == Some(true) { (badge(Tone::Wait, "out of service")) } @else { (badge(Tone::Fine, "in service")) }
+                            @if let Some(from) = next_window(node) { span.below { "window planned for " (from) } }
                         }
                         td.reason data-label="Reason" { @if node.maintenance_reason.is_some() { (user_text(&display_reasons(node))) } }
                         td data-label="Owner" { (node.owner.as_deref().unwrap_or_default()) }

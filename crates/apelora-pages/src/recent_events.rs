@@ -10,6 +10,7 @@ use maud::{Markup, html};
 use time::Duration;
 
 use crate::audit_text::{actor, describe, hold_of, outcome_badge, render, subject};
+use crate::incidents::incident_url;
 use crate::layout::Section;
 use crate::text::{count, user_text};
 use crate::time_format::PageTime;
@@ -44,9 +45,10 @@ impl Line<'_> {
     }
 }
 
-/// Whether a row only reports a periodic check that found no problem.
+/// Whether a row only reports a periodic check that found no problem, or that a booting server is left on.
 fn is_routine(row: &AuditRow) -> bool {
-    row.action == AuditAction::BmcChecked.as_str() && row.outcome == RecordOutcome::Success
+    (row.action == AuditAction::BmcChecked.as_str() && row.outcome == RecordOutcome::Success)
+        || apelora_incidents::is_refusal_during_boot(row)
 }
 
 fn lines(rows: &[AuditRow]) -> Vec<Line<'_>> {
@@ -95,6 +97,7 @@ pub(crate) fn card(clock: PageTime, rows: &[AuditRow]) -> Markup {
                             span {
                                 (outcome_badge(row))
                                 (linked_sentence(line, rows.len() >= ROWS_MAX && is_cut_off(line, rows)))
+                                @if let Some(id) = apelora_incidents::id_in(row) { " " a href=(incident_url(&id)) { "The incident" } }
                                 span.quiet { " · " (user_text(actor(row.actor()))) }
                             }
                         }

@@ -1,8 +1,8 @@
 //! The page of one server.
 
 use apelora_api::{
-    FenceRecord, Finding, Instances, Level, MAY_RUN_TWICE, MaintenanceEntry, Member, MemberDetail, PastState,
-    PowerLock, Status,
+    FenceRecord, Finding, Incident, Instances, Level, MAY_RUN_TWICE, MaintenanceEntry, Member, MemberDetail,
+    PastState, PowerLock, Status,
 };
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::guard::Guard;
@@ -16,9 +16,9 @@ use crate::headline::Headline;
 use crate::layout::{Section, Viewer};
 use crate::member_state::{self, Tone, badge, has_failed, is_alive, is_only_shutting_down};
 use crate::state_timeline::{self, TimelineSpan};
-use crate::text::{count, node_url, prose, url_encode, user_name, user_text};
+use crate::text::{count, node_url, prose, shell_quote, url_encode, user_name, user_text};
 use crate::time_format::PageTime;
-use crate::{guards, instances, network_lease, server_summary, verdict};
+use crate::{failure_actions, guards, incidents, instances, network_lease, server_summary, verdict};
 
 /// The durations that the form offers for planned work, in hours.
 const WORK_HOURS: [u8; 5] = [1, 2, 4, 8, 24];
@@ -51,8 +51,10 @@ pub struct ServerPage<'a> {
     pub holds: &'a [MaintenanceEntry],
     /// The member's state history of the last 24 hours.
     pub past_states: &'a [PastState],
-    /// How much of the state history is shown.
-    pub span: TimelineSpan,
+    /// How much of the state history the user has asked for.
+    pub span: Option<TimelineSpan>,
+    /// The member's latest incidents, newest first.
+    pub incidents: &'a [Incident],
 }
 
 /// Renders the page of a server.
@@ -67,11 +69,14 @@ pub fn server(viewer: &Viewer, page: &ServerPage<'_>, permissions: &ServerPermis
     };
     let findings: Vec<_> = status.findings.iter().filter(is_relevant).collect();
     let may_confirm = permissions.confirm_off && may_be_confirmed(member);
+    let actions = |finding: &Finding| {
+        failure_actions::render(finding, detail, permissions.holds.add.contains(&POWER_LOCK))
+    };
     let breadcrumbs = html! { a href=(Section::Servers.url()) { "Servers" } " / " (member.name) };
     let content = html! {
         (headline(status, detail).render(Some(breadcrumbs)))
         @if let Some(server) = server { (server_summary::card(status, server, member)) }
-        (verdict::problems(&findings, Some(&member.name)))
+        (verdict::problems_with_actions(&findings, Some(&member.name), &actions))
         @if permissions.dismiss && findings.iter().any(|finding| finding.code == MAY_RUN_TWICE) {
             (dismiss_card(viewer, member))
         }
@@ -83,7 +88,8 @@ pub fn server(viewer: &Viewer, page: &ServerPage<'_>, permissions: &ServerPermis
             }
         }
         @if permissions.end_boot && may_be_booting(member) { (end_boot_card(viewer, member)) }
-        @if has_failed(member) { (failure_timeline::card(clock, detail, true)) }
+        @if has_failed(member) { (failure_timeline::card(clock, detail, page.incidents, true)) }
+        @if findings.iter().all(|finding| finding.code != MAY_RUN_TWICE) { (verdict::away(server.into_iter(), true)) }
         @if member.has_work_lock() { (planned_work_card(viewer, member, &permissions.holds)) }
         (instances::card(status, page.instances, &member.name))
         @if let Some((server, node)) = server.zip(member.node_uuid.as_ref()) {
@@ -96,6 +102,7 @@ pub fn server(viewer: &Viewer, page: &ServerPage<'_>, permissions: &ServerPermis
             (bmc_card(viewer, detail, permissions.trust))
         }
         (network_lease::card(member, server))
+        (incidents::card(clock, &member.name, page.incidents))
         (state_timeline::card(&detail.leader, page.past_states, page.span))
         @if !member.has_work_lock() { (planned_work_card(viewer, member, &permissions.holds)) }
         @if !detail.records.is_empty() {
@@ -190,6 +197,9 @@ fn decision_card(clock: PageTime, detail: &MemberDetail) -> Markup {
         ("Power-off", "It is being switched off.", &[Guard::Single])
     } else if member.held {
         ("Power-off", "It is locked, so it is not switched off.", &[Guard::PowerLock, Guard::Offline])
+    } else if member.condition.will_be_switched_off {
+        // The guard counts from the first listing as Offline, and the rest of the page from the last answer.
+        ("Power-off", "It is switched off when the countdown above ends.", &[Guard::Offline])
     } else {
         ("Why it is not switched off", "", &[])
     };
@@ -337,15 +347,6 @@ fn end_boot_card(viewer: &Viewer, member: &Member) -> Markup {
     }
 }
 
-/// Quotes an argument for a shell if necessary.
-fn shell_quote(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) && !text.starts_with('-') {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
 /// Renders the "Planned work" section: the server's power locks, and forms to add or release one.
 fn planned_work_card(viewer: &Viewer, member: &Member, permissions: &HoldPermissions) -> Markup {
     let clock = viewer.clock();
@@ -481,7 +482,10 @@ fn bmc_card(viewer: &Viewer, detail: &MemberDetail, may_trust: bool) -> Markup {
         section #bmc.card {
             h2 { "BMC" }
             dl.facts {
-                dt { "Address" } dd { (protocol_name(&entry.provider)) " · " span.long { (entry.target) } }
+                dt { "Address" } dd {
+                    (protocol_name(&entry.provider)) " · " span.long { (entry.target) }
+                    @if let Some(url) = failure_actions::bmc_url(entry) { " " a href=(url) rel="noreferrer" { "Open" } }
+                }
                 dt { "Hardware" } dd { @match &entry.uuid { Some(uuid) => code.long { (uuid) }, None => "not known" } }
                 dt { "Power" } dd {
                     @match &member.power {

@@ -1,25 +1,49 @@
 //! The Settings page.
 
-use apelora_api::{OpenEnum, Setting, Settings};
+use apelora_api::{OpenEnum, Setting, Settings, Target};
 use apelora_fencing::status::{MapCondition, ValueSource};
 use maud::{Markup, html};
 
-use crate::documents;
 use crate::failure_timeline::protocol_name;
 use crate::headline::Headline;
 use crate::layout::{Section, Viewer};
 use crate::member_state::Tone;
 use crate::text::{count, prose, sentence, server_url};
+use crate::{documents, switch, targets};
 
-/// Renders the Settings page.
-pub fn settings(viewer: &Viewer, settings: &Settings) -> String {
+/// The changes that the user may make on the Settings page.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SettingsPermissions {
+    /// Enable protection.
+    pub enable: bool,
+    /// Disable protection.
+    pub disable: bool,
+    /// Add a target of messages.
+    pub add_target: bool,
+    /// Remove one.
+    pub remove_target: bool,
+    /// Send it a test message.
+    pub test_target: bool,
+}
+
+/// Renders the Settings page. `targets` is `None` if the user may not see them.
+pub fn settings(
+    viewer: &Viewer,
+    settings: &Settings,
+    targets: Option<&[Target]>,
+    permissions: SettingsPermissions,
+) -> String {
+    let targets = html! { @if let Some(all) = targets { (targets::card(viewer, all, permissions)) } };
     if viewer.findings_on_holds.is_some() {
         let headline = Headline::new(Tone::Fine, "This site keeps holds, and has no cluster.");
-        let content = html! { (headline.render(None)) (table("server", "This server", &settings.server)) };
+        let content =
+            html! { (headline.render(None)) (targets) (table("server", "This server", &settings.server)) };
         return viewer.page(Some(Section::Settings), "Settings", &content);
     }
     let content = html! {
         (headline(settings).render(None))
+        (switch::card(viewer, &settings.leader, permissions))
+        (targets)
         section #map.card {
             h2 { "BMCs of the servers" }
             @if settings.map_entries.is_empty() {

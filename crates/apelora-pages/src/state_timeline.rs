@@ -35,10 +35,26 @@ pub struct TimelineSpan {
 }
 
 impl TimelineSpan {
-    /// Reads the argument `minutes` of a page's query string. The default is the longest span.
-    pub fn parse(query: &str) -> Self {
+    /// Reads the argument `minutes` of a page's query string.
+    pub fn parse(query: &str) -> Option<Self> {
         let minutes = Form::parse(query.as_bytes()).get("minutes").parse().ok();
-        SPANS.into_iter().find(|span| Some(span.minutes) == minutes).unwrap_or(SPANS[SPANS.len() - 1])
+        SPANS.into_iter().find(|span| Some(span.minutes) == minutes)
+    }
+
+    /// Returns the shortest span that holds the latest failure, or without one all of `states`.
+    fn fitting(states: &[PastState]) -> Self {
+        let is_failure = |past: &&PastState| {
+            class_and_label(past.state).is_some_and(|(class, _)| !matches!(class, "fine" | "work"))
+        };
+        let began = match states.iter().rfind(is_failure) {
+            Some(latest) => {
+                let own = states.iter().rev().filter(|past| past.member == latest.member);
+                own.skip_while(|past| !is_failure(past)).take_while(is_failure).last()
+            }
+            None => states.first(),
+        };
+        let secs = began.map_or(0.0, |past| past.began_secs);
+        SPANS.into_iter().find(|span| span.secs() >= secs).unwrap_or(SPANS[SPANS.len() - 1])
     }
 
     fn secs(self) -> f64 {
@@ -69,7 +85,8 @@ const fn class_and_label(state: MemberState) -> Option<(&'static str, &'static s
 }
 
 /// Renders the timeline, or nothing if `states` is empty.
-pub(crate) fn card(leader: &Leader, states: &[PastState], span: TimelineSpan) -> Markup {
+pub(crate) fn card(leader: &Leader, states: &[PastState], span: Option<TimelineSpan>) -> Markup {
+    let span = span.unwrap_or_else(|| TimelineSpan::fitting(states));
     // What happened since the last report is not known.
     let known_until = if leader.current { 0.0 } else { leader.status_age_secs.unwrap_or_default() };
     let mut lanes: BTreeMap<&str, Vec<Segment>> = BTreeMap::new();

@@ -93,6 +93,24 @@ pub(crate) fn join(names: &[&str]) -> String {
     }
 }
 
+/// Renders names in a type of their own, so that they do not read as words. A long list is cut short.
+pub(crate) fn names(names: &[impl AsRef<str>]) -> Markup {
+    const SHOWN_MAX: usize = 12;
+    html! {
+        @for name in names.iter().take(SHOWN_MAX) { code.name { (user_text(name.as_ref())) } " " }
+        @if names.len() > SHOWN_MAX { "and " (names.len() - SHOWN_MAX) " more" }
+    }
+}
+
+/// Quotes an argument for a shell if necessary.
+pub(crate) fn shell_quote(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) && !text.starts_with('-') {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
 /// Whether one of `fields` contains `search`, ignoring case. An empty search always matches.
 pub(crate) fn matches_search(search: &str, mut fields: impl Iterator<Item = impl AsRef<str>>) -> bool {
     let search = search.to_lowercase();

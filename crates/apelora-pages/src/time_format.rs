@@ -45,13 +45,6 @@ impl PageTime {
         html! { time.clock datetime=(format_iso(at)) title=(format_long(at)) { (text.unwrap_or_default()) } }
     }
 
-    /// Subtracts `secs` seconds from the ISO 8601 timestamp `at`, and renders the result as a time of day.
-    pub(crate) fn time_before(self, at: &str, secs: f64) -> Option<Markup> {
-        let age = Duration::try_from_secs_f64(secs).ok()?;
-        let at = Self(parse_iso(at)?).checked_sub(age)?;
-        Some(self.time_of_day(&format_iso(at)))
-    }
-
     /// Shows a planned time with its date, to the minute.
     pub(crate) fn date_and_time(self, at: &str) -> Markup {
         let Some(at) = parse_iso(at) else { return html! { (at) } };
@@ -105,8 +98,6 @@ mod tests {
         assert!(CLOCK.age("2026-12-17T06:10:09Z").into_string().contains(">0 s<"), "a clock that is ahead");
         assert!(CLOCK.time_of_day("2026-12-17T06:06:22.5Z").into_string().contains(">06:06:22<"));
         assert!(CLOCK.time_of_day("2026-12-16T06:06:22Z").into_string().contains(">16 Dec 06:06:22<"));
-        let before = CLOCK.time_before("2026-12-17T06:06:22Z", 30.0).unwrap().into_string();
-        assert!(before.contains(">06:05:52<"), "{before}");
         assert!(CLOCK.date_and_time("2026-12-17T23:00:00+01:00").into_string().contains(">17 Dec 22:00<"));
         assert!(CLOCK.date_and_time("2027-01-02T22:00:00Z").into_string().contains(">2 Jan 2027 22:00<"));
     }

@@ -1,13 +1,17 @@
 //! Shows the verdict: its headline, and its findings with what to do.
 
-use apelora_api::{Finding, Level, ServerStatus, Status};
+use apelora_api::{Brief, Finding, INSTANCES_AWAY, Level, ServerStatus, Status};
 use maud::{Markup, html};
 
 use crate::documents;
 use crate::headline::Headline;
+use crate::incidents::incident_url;
 use crate::layout::Section;
 use crate::member_state::{Tone, badge};
-use crate::text::{prose, server_url};
+use crate::text::{count, names, prose, server_url, shell_quote, url_encode};
+
+/// Renders the forms and links that belong to a finding.
+pub(crate) type Actions<'a> = &'a dyn Fn(&Finding) -> Markup;
 
 /// Maximum number of findings that are not folded away.
 const OPEN_MAX: usize = 6;
@@ -68,9 +72,23 @@ const RUNBOOKS: &[(&[&str], &str, &str)] = &[
     (&["immovable"], "What restarts", "recovery#what-restarts"),
 ];
 
-/// The verdict as the headline of a page.
+/// The verdict as the headline of a page, followed by the instances that a failure concerns.
 pub(crate) fn headline(status: &Status) -> Headline {
-    Headline::new(tone(status), status.headline.as_str())
+    let Brief { restarting, restarted, left_stopped, .. } = &status.brief;
+    let down: Vec<_> = status.down.iter().filter(|name| !restarting.contains(name)).cloned().collect();
+    let down_tone = if tone(status) == Tone::Wrong { Tone::Wrong } else { Tone::Wait };
+    let groups = [
+        (down_tone, "Down", &down),
+        (Tone::Wait, "Restarting", restarting),
+        (Tone::Off, "Left stopped", left_stopped),
+        (Tone::Fine, "Running again", restarted),
+    ];
+    let groups: Vec<_> = groups.into_iter().filter(|(_, _, group)| !group.is_empty()).collect();
+    Headline::new(tone(status), status.title()).with_rest(html! {
+        @if !groups.is_empty() {
+            dl #affected.facts { @for (tone, label, group) in groups { dt { (badge(tone, label)) } dd { (names(group)) } } }
+        }
+    })
 }
 
 /// The colour of the verdict. It is red only if a person is needed now, or if nobody can tell.
@@ -104,7 +122,7 @@ pub(crate) fn protection(server: &ServerStatus) -> Markup {
                 many => { ", except " (many.len()) " instances" }
             }
         } @else {
-            b { "Not protected" }
+            "Not protected"
             @if let Some(cause) = &server.cause { ": " (prose(cause)) }
         }
     }
@@ -112,21 +130,45 @@ pub(crate) fn protection(server: &ServerStatus) -> Markup {
 
 /// Renders the findings that are more than notes. `server` names the server whose page shows them.
 pub(crate) fn problems(findings: &[&Finding], server: Option<&str>) -> Markup {
+    problems_with_actions(findings, server, &|_| html! {})
+}
+
+/// Like [`problems`], with what `actions` renders below each finding.
+pub(crate) fn problems_with_actions(
+    findings: &[&Finding],
+    server: Option<&str>,
+    actions: Actions<'_>,
+) -> Markup {
     let problems: Vec<_> = findings.iter().copied().filter(|finding| !is_note(finding)).collect();
     let title =
         if problems.iter().any(|finding| finding.needs_person) { "What to do" } else { "What is going on" };
-    card("findings", title, &problems, server)
+    card("findings", title, &problems, server, actions)
 }
 
 /// Renders the findings that leave the cluster protected. `server` names the server whose page shows them.
 pub(crate) fn notes(findings: &[&Finding], server: Option<&str>) -> Markup {
-    let notes: Vec<_> = findings.iter().copied().filter(|finding| is_note(finding)).collect();
-    card("notes", "Worth knowing", &notes, server)
+    let notes = findings.iter().copied().filter(|finding| is_note(finding) && finding.code != INSTANCES_AWAY);
+    card("notes", "Worth knowing", &notes.collect::<Vec<_>>(), server, &|_| html! {})
 }
 
-fn card(id: &str, title: &str, findings: &[&Finding], server: Option<&str>) -> Markup {
+/// Names the instances that have not returned to `servers`, with the command that brings them back.
+pub(crate) fn away<'a>(servers: impl Iterator<Item = &'a ServerStatus>, links_to_incident: bool) -> Markup {
+    html! {
+        @for server in servers.filter(|server| !server.away.is_empty()) {
+            section.card.away id={ "away-" (url_encode(&server.name)) } {
+                h2 { (server.name) " is back, and " (count(server.away.len(), "instance")) @if server.away.len() == 1 { " is" } @else { " are" } " still away" }
+                p { (names(&server.away)) }
+                p { "They can stay where they are. This command shows a plan, and brings them back:" }
+                pre { code { "apelora member move-back " (shell_quote(&server.name)) } }
+                @if links_to_incident { p { a href=(incident_url(&server.name)) { "What happened to " (server.name) } } }
+            }
+        }
+    }
+}
+
+fn card(id: &str, title: &str, findings: &[&Finding], server: Option<&str>, actions: Actions<'_>) -> Markup {
     let (open, folded) = findings.split_at(findings.len().min(OPEN_MAX));
-    let list = |findings: &[&Finding]| html! { ul.findings { @for finding in findings { (item(finding, server)) } } };
+    let list = |findings: &[&Finding]| html! { ul.findings { @for finding in findings { (item(finding, server, actions)) } } };
     html! {
         @if !findings.is_empty() {
             section.card id=(id) {
@@ -140,7 +182,7 @@ fn card(id: &str, title: &str, findings: &[&Finding], server: Option<&str>) -> M
     }
 }
 
-fn item(finding: &Finding, server: Option<&str>) -> Markup {
+fn item(finding: &Finding, server: Option<&str>, actions: Actions<'_>) -> Markup {
     let runbook = RUNBOOKS.iter().find(|(codes, ..)| codes.contains(&finding.code.as_str()));
     let command = finding.command.as_deref().filter(|command| !finding.sentence.contains(command));
     // A page replaces the commands that only show something.
@@ -161,12 +203,25 @@ fn item(finding: &Finding, server: Option<&str>) -> Markup {
                         " " a href=(server_url(name)) { "Open " (name) }
                     }
                     @if shows_instances { " " a href=(Section::Instances.url()) { "All instances" } }
+                    @if let Some((card, text)) = settings_card(finding) {
+                        " " a href={ (Section::Settings.url()) "#" (card) } { (text) }
+                    }
                 }
                 @if let Some(command) = command.filter(|_| shown_server.is_none() && !shows_instances) {
                     pre { code { (command) } }
                 }
+                (actions(finding))
             }
         }
+    }
+}
+
+/// Returns the id and the name of the card on the Settings page whose form deals with `finding`.
+fn settings_card(finding: &Finding) -> Option<(&'static str, &'static str)> {
+    match finding.code.as_str() {
+        "dry_run" => Some(("protection", "Enable protection")),
+        "no_message_target" | "target_failing" => Some(("targets", "Targets of messages")),
+        _ => None,
     }
 }
 

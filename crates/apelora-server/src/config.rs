@@ -109,6 +109,8 @@ pub struct ServerConfig {
     pub public_endpoint: Option<String>,
     /// Whether links in responses are built from a proxy's forwarding headers instead of `public_endpoint`.
     pub proxy_headers: bool,
+    /// How long audit rows are kept; `None` if for ever. Older downtime counts as unknown.
+    pub audit_retention: Option<Duration>,
     /// Resource limits and timeouts.
     pub limits: ServerLimits,
     /// The simulated cluster of the demo, or `None` if the cluster is real.
@@ -132,6 +134,7 @@ impl ServerConfig {
             typed_maintenance: true,
             public_endpoint: None,
             proxy_headers: false,
+            audit_retention: None,
             limits: ServerLimits::default(),
             simulation: None,
             settings: Vec::new(),

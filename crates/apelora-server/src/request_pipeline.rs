@@ -164,7 +164,8 @@ impl Api {
             "/v1/nodes" | "/v1/nodes/detail" | "/apelora/v1/maintenance" => {
                 Some(self.list_admission.acquire().await?)
             }
-            "/apelora/v1/audit" => Some(self.audit_admission.acquire().await?),
+            "/apelora/v1/audit" | "/apelora/v1/availability" => Some(self.audit_admission.acquire().await?),
+            path if path.starts_with("/apelora/v1/incidents") => Some(self.audit_admission.acquire().await?),
             _ => None,
         };
         Ok((share, self.admission.acquire().await?))

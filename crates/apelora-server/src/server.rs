@@ -71,7 +71,7 @@ impl Server {
                 audit_admission: admission.quarter(),
                 admission,
                 metrics: Metrics::new(store.clone()),
-                app: Arc::new(App::new(store, clock_and_ids, config.host.clone(), config.settings.clone())),
+                app: Arc::new(App::new(store, clock_and_ids, &config)),
                 authenticator,
                 login_limit: LoginLimit::new(config.proxy_headers),
                 policy,

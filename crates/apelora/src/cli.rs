@@ -8,6 +8,7 @@ mod examples;
 mod galera;
 mod groups;
 mod hosts;
+mod incident;
 mod member;
 mod network_lease;
 mod node;
@@ -29,6 +30,7 @@ pub(crate) use common_args::{ClientArgs, CommonArgs, ConfigArgs, DbArgs, OutputA
 pub(crate) use demo::{DemoArgs, DemoCommand, DemoMemberArgs};
 pub(crate) use galera::GaleraCommand;
 pub(crate) use hosts::{ConfigCommand, HostCommand, HttpsCommand};
+pub(crate) use incident::{AvailabilityArgs, IncidentCommand, IncidentFormat};
 pub(crate) use member::{
     BmcCommand, BmcTrustArgs, ConfirmOffArgs, DismissArgs, EndBootArgs, FenceExplainArgs, FenceWorldArgs,
     MemberCommand, MemberShowArgs, MoveBackArgs, SettingsCommand, ShutdownLockArgs, WorkCommand,
@@ -140,6 +142,11 @@ pub(crate) enum Command {
     /// Show the cluster's instances.
     #[command(subcommand)]
     Instance(InstanceCommand),
+    /// Show past and present failures of servers, step by step.
+    #[command(subcommand)]
+    Incident(Box<IncidentCommand>),
+    /// Show how long each instance and server was down, planned and unplanned.
+    Availability(Box<AvailabilityArgs>),
     /// Send messages when the verdict changes: by mail, to a phone or to a chat.
     #[command(subcommand)]
     Notify(Box<NotifyCommand>),

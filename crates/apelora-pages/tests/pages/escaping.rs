@@ -80,7 +80,7 @@ fn hostile_text_is_escaped_on_every_page() {
             servers(
                 &viewer,
                 &ServersPage {
-                    failures: std::slice::from_ref(&detail),
+                    failures: &[apelora_pages::FailedServer { detail: detail.clone(), may_lock: true }],
                     past_states: &poisoned_past,
                     audit_rows: &trail.audit,
                     ..servers_page(&status, &members)
@@ -105,7 +105,10 @@ fn hostile_text_is_escaped_on_every_page() {
             node(&viewer, &sample_node, &node_entries, &all_hold_permissions(), Some(&history)),
         ),
         ("hostile-audit.html", audit(&viewer, &trail, &AuditFilter::parse(&query))),
-        ("hostile-settings.html", settings(&viewer, &poisoned(&recorded("settings.json")))),
+        (
+            "hostile-settings.html",
+            settings(&viewer, &poisoned(&recorded("settings.json")), None, Default::default()),
+        ),
         ("hostile-message.html", message(&viewer, HOSTILE, HOSTILE)),
     ] {
         save_and_check(name, &page);

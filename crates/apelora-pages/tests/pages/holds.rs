@@ -58,8 +58,10 @@ fn what_is_too_long_is_cut_and_the_page_says_so() {
     let mut active = NodeEntryPage { next: Some("more".to_owned()), ..entries() };
     active.maintenance[0].entry.reason = Some("x".repeat(60_000));
     let planned = NodeEntryPage { maintenance: Vec::new(), next: None };
-    let page =
-        holds(&viewer(), &HoldsPage { filter: &HoldFilter::default(), active: &active, planned: &planned });
+    let page = holds(
+        &viewer(),
+        &HoldsPage { filter: &HoldFilter::default(), active: &active, planned: &planned, may_add: false },
+    );
     assert_shows(&page, &["At least 5 nodes", "only the oldest 6.", &format!("{}…", "x".repeat(300))]);
     assert!(!page.contains(&"x".repeat(301)));
 }

@@ -25,7 +25,7 @@ fn five_thousand_instances_are_paged_and_searched() {
     );
     assert!(first.len() < 50_000, "{} bytes", first.len());
     assert_eq!(names("text=SHOP/vm4711"), ["vm4711"]);
-    assert_eq!(names("show=unprotected"), ["vm0000", "vm0001"]);
+    assert_eq!(names("show=unprotected"), ["vm0001", "vm0000"], "what is down comes first");
     assert_eq!(names("show=down"), ["vm0001"]);
     assert_eq!(names("member=s2&page=2")[0], "vm0201");
     assert_shows(&page("member=s2&page=2"), &["?member=s2&amp;page=3\"", "?member=s2\">Previous"]);

@@ -29,7 +29,7 @@ fn the_page_of_a_node_says_who_can_release_it() {
         node(&viewer(), &sample_node, &node_entries("rack2-n2"), &all_hold_permissions(), Some(&history));
     save_and_check("node.html", &page);
     for text in [
-        "rack2-n2 is out of service for 2 reasons. You can release 1 of them.",
+        "rack2-n2 is out of service for 2 reasons.</h1>",
         "only an operator releases it",
         "name=\"hold\" value=\"8f5bd07e-f66c-40e1-ad6a-000000000003\"",
         "Add a hold",

@@ -184,7 +184,16 @@ pub(crate) fn placed_instances(number: usize) -> Instances {
 /// The Servers page of a cluster without failures or history.
 pub(crate) fn servers_page<'a>(status: &'a Status, members: &'a Members) -> ServersPage<'a> {
     let span = TimelineSpan::parse("");
-    ServersPage { status, members, failures: &[], past_states: &[], span, audit_rows: &[], simulated: &[] }
+    ServersPage {
+        status,
+        members,
+        failures: &[],
+        incidents: &[],
+        past_states: &[],
+        span,
+        audit_rows: &[],
+        simulated: &[],
+    }
 }
 
 pub(crate) fn render_server(
@@ -195,7 +204,11 @@ pub(crate) fn render_server(
     permissions: &ServerPermissions,
 ) -> String {
     let (instances, span) = (&placed_instances(4), TimelineSpan::parse(""));
-    server(viewer, &ServerPage { status, detail, instances, holds, past_states: &[], span }, permissions)
+    server(
+        viewer,
+        &ServerPage { status, detail, instances, holds, past_states: &[], span, incidents: &[] },
+        permissions,
+    )
 }
 
 /// Renders the page of a server about which the verdict has no finding.
@@ -307,7 +320,10 @@ pub(crate) fn holds_page(
 ) -> String {
     let [active, planned] =
         [active, planned].map(|list| NodeEntryPage { maintenance: list.to_vec(), next: None });
-    holds(viewer, &HoldsPage { filter: &HoldFilter::parse(query), active: &active, planned: &planned })
+    holds(
+        viewer,
+        &HoldsPage { filter: &HoldFilter::parse(query), active: &active, planned: &planned, may_add: true },
+    )
 }
 
 /// Renders the release page. All of `entries` match the filter.

@@ -27,7 +27,7 @@ fn the_servers_page_tells_a_failure() {
     status.servers[2].immovable = vec!["shop/licence".to_owned()];
     let trail: AuditTrail = recorded("audit.json");
     let content = ServersPage {
-        failures: &[detail],
+        failures: &[apelora_pages::FailedServer { detail, may_lock: true }],
         past_states: &past_states(),
         audit_rows: &trail.audit,
         ..servers_page(&status, &members)
@@ -42,9 +42,9 @@ fn the_servers_page_tells_a_failure() {
             "The finding proven_off about s3. <a href=\"/ui/docs/runbooks/night#bring-a-failed-server-back\">",
             "<a href=\"/ui/servers/s3\">Open s3</a>",
             "<code>apelora bmc check s2</code>",
-            "<b>Not protected</b>: its BMC is not in the map",
+            "Not protected: its BMC is not in the map",
             "1 instance; shop/licence cannot move",
-            "Still silent after 30 s",
+            "Still silent after the waiting time",
             "2 of 3 running again",
             "You repair it and switch it on<span class=\"unseen\"> (needs a person)",
             "s3: silent, for 100 s, until 60 min ago",
@@ -86,9 +86,11 @@ fn the_timeline_zooms() {
             &ServersPage { past_states: &past_states(), span, ..servers_page(&status, &members) },
         )
     };
+    // The latest failure began just over an hour ago.
     for query in ["", "minutes=7", "minutes=-1"] {
-        assert_shows(&page(query), &["<h2>Last 24 hours</h2>", "s3: silent", "href=\"?minutes=12#lanes\""]);
+        assert_shows(&page(query), &["<h2>Last 8 hours</h2>", "s3: silent", "href=\"?minutes=12#lanes\""]);
     }
+    assert_shows(&page("minutes=1440"), &["<h2>Last 24 hours</h2>"]);
     assert_shows(&page("minutes=480"), &["<h2>Last 8 hours</h2>", "x=\"25100\" width=\"100\""]);
     let close = page("minutes=12");
     assert_shows(&close, &["s3: off, for 60 min", "x=\"0\" width=\"720\""]);
@@ -103,8 +105,13 @@ fn many_servers_are_small_and_problems_come_first() {
     let mut status = status(&all, "down", "s3 is off.", &vec![finding("x", "at_risk", true, "s3"); 9]);
     status.servers[7].immovable = vec!["cache".to_owned()];
     let members = cluster(all);
-    let page =
-        servers(&viewer(), &ServersPage { failures: &[failed_server()], ..servers_page(&status, &members) });
+    let page = servers(
+        &viewer(),
+        &ServersPage {
+            failures: &[apelora_pages::FailedServer { detail: failed_server(), may_lock: true }],
+            ..servers_page(&status, &members)
+        },
+    );
     save_and_check("many.html", &page);
     assert_shows(
         &page,

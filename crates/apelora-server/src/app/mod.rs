@@ -11,6 +11,7 @@ mod member_nodes;
 mod nodes;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use apelora_fencing::status::SettingStatus;
 use apelora_maintenance::{NodeFacts, RefusedRequest, Stamp};
@@ -28,7 +29,7 @@ pub(crate) use member_nodes::binding_remedy;
 use crate::auth::Caller;
 use crate::authorise::{self, RequiredRules, RuleName};
 use crate::baremetal_route::Ident;
-use crate::config::ClockAndIds;
+use crate::config::{ClockAndIds, ServerConfig};
 use crate::error::ApiError;
 use crate::refusals::Repeats;
 use crate::{Microversion, node_ident};
@@ -47,6 +48,8 @@ pub(crate) struct App {
     clock_and_ids: ClockAndIds,
     host: String,
     settings: Vec<SettingStatus>,
+    /// How long audit rows are kept; `None` if for ever.
+    audit_retention: Option<Duration>,
     has_majority: bool,
     refusals: Arc<Repeats<RefusedRequest>>,
 }
@@ -60,13 +63,20 @@ pub(crate) struct RequestContext<'a> {
 }
 
 impl App {
-    pub(crate) fn new(
-        store: Store,
-        clock_and_ids: ClockAndIds,
-        host: String,
-        settings: Vec<SettingStatus>,
-    ) -> Self {
-        Self { store, clock_and_ids, host, settings, has_majority: true, refusals: Arc::default() }
+    pub(crate) fn new(store: Store, clock_and_ids: ClockAndIds, config: &ServerConfig) -> Self {
+        Self {
+            store,
+            clock_and_ids,
+            host: config.host.clone(),
+            settings: config.settings.clone(),
+            audit_retention: config.audit_retention,
+            has_majority: true,
+            refusals: Arc::default(),
+        }
+    }
+
+    pub(crate) const fn audit_retention(&self) -> Option<Duration> {
+        self.audit_retention
     }
 
     /// Returns a read-only `App` with the last known data, if the database has lost quorum.

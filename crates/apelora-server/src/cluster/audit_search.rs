@@ -192,7 +192,7 @@ fn unknown_member(typed: &MemberName, names: &BTreeSet<MemberName>) -> String {
     format!("There is no member '{typed}'. {advice}")
 }
 
-fn to_response(row: AuditRecord) -> AuditRow {
+pub(super) fn to_response(row: AuditRecord) -> AuditRow {
     AuditRow {
         seq: row.seq,
         uuid: row.uuid,

@@ -6,12 +6,14 @@
 
 mod audit;
 mod audit_search;
+mod availability;
 mod condition;
 mod confirmations;
 mod csv;
 mod extractors;
 mod fence_records;
 mod gate;
+mod incidents;
 mod maintenance;
 mod members;
 mod metrics;

@@ -14,8 +14,8 @@ use utoipa_axum::routes;
 
 use super::extractors::RouteAccess;
 use super::{
-    audit, confirmations, fence_records, gate, maintenance, members, past_states, settings, status, switch,
-    targets,
+    audit, availability, confirmations, fence_records, gate, incidents, maintenance, members, past_states,
+    settings, status, switch, targets,
 };
 use crate::app::App;
 use crate::auth::Caller;
@@ -33,6 +33,10 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<App>> {
     Routes::default()
         .add(authorise::MEMBER_GET, routes!(status::show))
         .add(authorise::MEMBER_GET, routes!(status::instances))
+        .add(authorise::MEMBER_GET, routes!(status::capacity))
+        .add(authorise::MEMBER_GET, routes!(availability::show))
+        .add(authorise::MEMBER_GET, routes!(incidents::list))
+        .add(authorise::AUDIT_GET, routes!(incidents::show))
         .add(authorise::MEMBER_GET, routes!(members::list))
         .add(authorise::MEMBER_GET, routes!(members::show))
         .add(authorise::MEMBER_GET, routes!(members::explain))

@@ -1,13 +1,13 @@
-//! Handlers for the verdict on the cluster, and for the list of all instances.
+//! Handlers for the verdict on the cluster, the list of all instances, and the capacity.
 
-use apelora_api::{Instances, Status};
+use apelora_api::{Capacity, Instances, Status};
 use apelora_fencing::MemberName;
 use apelora_verdict::{CurrentPass, Facts, LeaderView, Server};
 
 use super::condition;
 use super::extractors::{AllowedRequest, Json};
 use super::snapshot::ClusterSnapshot;
-use crate::app::App;
+use crate::app::{App, store_error};
 use crate::error::ApiError;
 use crate::messages;
 
@@ -33,6 +33,22 @@ pub(super) async fn show(call: AllowedRequest) -> Result<Json<Status>, ApiError>
 pub(super) async fn instances(call: AllowedRequest) -> Result<Json<Instances>, ApiError> {
     call.request.query().deny_unknown(&[])?;
     Ok(Json(call.app.snapshot().await?.judge(apelora_verdict::instances)))
+}
+
+/// Shows the servers' memory, where the instances of each would go, and how much room is left.
+#[utoipa::path(
+    get,
+    path = "/apelora/v1/capacity",
+    operation_id = "ShowCapacity",
+    responses((status = 200, description = "The capacity", body = Capacity))
+)]
+pub(super) async fn capacity(call: AllowedRequest) -> Result<Json<Capacity>, ApiError> {
+    call.request.query().deny_unknown(&[])?;
+    let snapshot = call.app.snapshot().await?;
+    let inventory = call.app.store().inventory().await.map_err(store_error)?;
+    let instances: Vec<_> = inventory.iter().map(|stored| &stored.instance).collect();
+    let reading = snapshot.report().and_then(|report| report.capacity.as_ref());
+    Ok(Json(snapshot.judge(|facts| apelora_verdict::capacity(facts, reading, &instances))))
 }
 
 impl App {

@@ -1,13 +1,18 @@
 //! Asks `apelora-notify` what to say, and stores its answer in the outbox.
 
 use apelora_api::Status;
+use apelora_incidents::{Failure, failures};
 use apelora_notify::{
     HOLD_BATCH, Input, Listener, Memory, Message, Outgoing, PROOF_BATCH, Proof, RunningWindow, WINDOW_WARNING,
 };
-use apelora_store::{Announcement, AnnouncerState, EntryWithNode, ProofQuery, QueuedMessage};
+use apelora_pages::Section;
+use apelora_store::{Announcement, AnnouncerState, EntryWithNode, ProofQuery, QueuedMessage, StoreError};
 
 use super::{RoundError, is_heartbeat, message_id};
 use crate::app::App;
+
+/// How long after its end an incident can still be the subject of a message.
+const AFTERMATH_SECS: u64 = 1_200;
 
 /// Queues the messages that are due. Returns the verdict.
 pub(super) async fn announce(app: &App, link: Option<&str>) -> Result<Status, RoundError> {
@@ -54,9 +59,16 @@ pub(super) async fn announce(app: &App, link: Option<&str>) -> Result<Status, Ro
     if !announced.covers_hold_events {
         keys.clear();
     }
+    let failures = if announced.messages.is_empty() { Vec::new() } else { recent_failures(app).await? };
     let queued = |Outgoing { to, content }| {
         let at = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        let message = Message { id: message_id(app), at, link: link.map(str::to_owned), content };
+        let mut message =
+            Message { link: link.map(str::to_owned), ..Message::new(message_id(app), at, content) };
+        let concerned = failures
+            .iter()
+            .filter(|(it, has_ended)| message.content.is_about_incident(it.member().as_str(), *has_ended));
+        message.incidents = concerned.map(|(failure, _)| failure.id()).collect();
+        message.incident_link = link.and_then(|link| incident_link(link, &message.incidents));
         QueuedMessage {
             targets: targets
                 .iter()
@@ -73,4 +85,23 @@ pub(super) async fn announce(app: &App, link: Option<&str>) -> Result<Status, Ro
         .announce(&Announcement { version, memory: announced.memory.to_json(), hold_events: keys, messages })
         .await?;
     Ok(status)
+}
+
+/// Returns the failures that last or have just ended, each with whether it has ended.
+async fn recent_failures(app: &App) -> Result<Vec<(Failure, bool)>, StoreError> {
+    let open = app.store().open_outages().await?;
+    let ended = app.store().ended_incidents(open.now.saturating_sub(AFTERMATH_SECS)).await?;
+    let marked =
+        |outages, has_ended| failures(outages, Vec::new()).into_iter().map(move |it| (it, has_ended));
+    Ok(marked(open.tracker.open, false).chain(marked(ended, true)).collect())
+}
+
+/// Returns the address of the incident's page, or that of the list if there are several. `pages` ends with `/ui/`.
+fn incident_link(pages: &str, incidents: &[String]) -> Option<String> {
+    let path = match incidents {
+        [] => return None,
+        [only] => apelora_pages::incident_url(only),
+        _ => Section::Incidents.url().to_owned(),
+    };
+    Some(format!("{}{path}", pages.trim_end_matches("/ui/")))
 }

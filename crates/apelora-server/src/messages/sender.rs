@@ -9,7 +9,7 @@ use apelora_notify::{
     Choice, Content, Failure, FailureKind, HEARTBEAT_INTERVAL, Message, Topic, VERDICT_MARKS, Waiting,
     after_attempt, choose,
 };
-use apelora_store::{AttemptResult, Claim, StoreError, StoredTarget};
+use apelora_store::{AttemptResult, Claim, Delivery, StoreError, StoredTarget};
 use secrecy::ExposeSecret as _;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tracing::{error, info, warn};
@@ -125,6 +125,7 @@ async fn attempt_next(app: &App, target: &StoredTarget) -> Result<Option<Duratio
         Err(Failure { cause, .. }) => error!(target = name, host, id, cause, "a message was given up"),
     }
     let result = AttemptResult {
+        delivery: message.filter(|_| outcome.is_ok()).and_then(|message| delivery(app, name, message)),
         error: outcome.err().map(|failure| failure.cause),
         failing: next.failing,
         finished: outdated.iter().copied().chain(seq.filter(|_| !next.keep_message)).collect(),
@@ -136,12 +137,20 @@ async fn attempt_next(app: &App, target: &StoredTarget) -> Result<Option<Duratio
     Ok((kind.is_none() && !is_heartbeat).then_some(pause))
 }
 
+/// Describes a delivered message for the audit trail, if it is about incidents.
+fn delivery(app: &App, target: &str, message: &Message) -> Option<Delivery> {
+    let with_member = |id: &String| Some((apelora_incidents::parse_id(id)?.1.to_owned(), id.clone()));
+    let incidents: Vec<_> = message.incidents.iter().filter_map(with_member).collect();
+    let (target, title) = (target.to_owned(), message.content.title.clone());
+    (!incidents.is_empty()).then(|| Delivery { id: app.new_id(), target, title, incidents })
+}
+
 /// Sends a test message past the outbox. Returns the status of the target's answer.
 pub(crate) async fn send_test(app: &App, target: &StoredTarget, user: &str) -> Result<String, Failure> {
     let line =
         format!("This is a test of the target {} by {user}, sent from {}.", target.settings.name, app.host());
     let content = Content::new(Topic::Test, "Test", [line]);
-    let message = Message { id: message_id(app), at: unix_time(app), link: None, content };
+    let message = Message::new(message_id(app), unix_time(app), content);
     let answer = send(app, target, Some(&message), Instant::now(), TEST_TIMEOUT).await?;
     // The request's deadline for the database may have passed. It does not apply to another task.
     let (store, id) = (app.store().clone(), target.id);

@@ -21,7 +21,7 @@ use crate::response::Success;
 const WORK_HOURS_MAX: i64 = 24 * 7;
 
 /// The result of submitting a form. `Ok(Some(_))` is a success with a notice for the user.
-type FormResult = Result<Option<FlashMessage>, ApiError>;
+pub(super) type FormResult = Result<Option<FlashMessage>, ApiError>;
 
 /// Handles the demo's form for breaking and repairing simulated servers.
 pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {

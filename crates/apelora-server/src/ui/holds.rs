@@ -3,11 +3,13 @@
 use apelora_api::{
     EntryFilter, MaintenanceEntries, MaintenanceEntry, NewMaintenanceEntry, NodeEntry, NodeEntryPage,
 };
-use apelora_pages::{Form, FormAction, HoldFilter, HoldSelection, HoldsPage, ReleasePage};
+use apelora_maintenance::NodeFacts;
+use apelora_pages::{Form, FormAction, HoldFilter, HoldSelection, HoldsPage, Node, ReleasePage};
 use http::StatusCode;
 
 use super::forms::{error_text, respond, unknown_action, with_own_deadline};
 use super::pages::{self, PageRequest};
+use crate::authorise::{ENTRY_ADD, authorise, authority};
 use crate::cluster::list_for_page;
 use crate::error::ApiError;
 use crate::response::Success;
@@ -34,6 +36,16 @@ impl PageRequest {
         Ok(with_own_deadline(holds).await?.maintenance)
     }
 
+    /// Returns the planned windows of `nodes`.
+    pub(super) async fn planned_windows(&self, nodes: &[Node]) -> Result<Vec<NodeEntry>, ApiError> {
+        if nodes.is_empty() {
+            return Ok(Vec::new());
+        }
+        let nodes = nodes.iter().map(|node| node.uuid.clone()).collect();
+        let planned = EntryFilter { planned: true, ..EntryFilter::default() };
+        Ok(list_for_page(&self.pages.app, &self.request, &planned, Some(nodes), HOLDS_MAX).await?.maintenance)
+    }
+
     /// Returns the holds of a node, followed by its planned windows.
     pub(super) async fn holds_and_windows(&self, node: &str) -> Result<Vec<MaintenanceEntry>, ApiError> {
         // In this order, a window that begins between the two requests is not lost.
@@ -52,7 +64,11 @@ pub(super) async fn list(page: PageRequest) -> Result<Success, ApiError> {
     let for_api = filter.for_api(page.now());
     let active = page.holds(&EntryFilter { planned: false, ..for_api.clone() }).await?;
     let planned = page.holds(&EntryFilter { planned: true, ..for_api }).await?;
-    let content = HoldsPage { filter: &filter, active: &active, planned: &planned };
+    let caller = &page.request.caller;
+    let own_node =
+        NodeFacts { owner: Some(authority(caller, &NodeFacts::default()).project), ..NodeFacts::default() };
+    let may_add = authorise(caller, ENTRY_ADD, Some(&own_node)).is_ok();
+    let content = HoldsPage { filter: &filter, active: &active, planned: &planned, may_add };
     Ok(Success::html(apelora_pages::holds(&page.viewer().await, &content)))
 }
 

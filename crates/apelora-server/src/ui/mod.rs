@@ -7,10 +7,12 @@ mod browser_middleware;
 mod change_events;
 mod forms;
 mod holds;
+mod incidents;
 mod login;
 mod node_search;
 mod page_admission;
 mod pages;
+mod settings;
 mod static_files;
 mod viewer;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use apelora_api::{AuditRow, AuditTrail, MaintenanceEntries, MemberDetail, Members, PastStates, Status};
 use apelora_maintenance::{NodeFacts, Scope, entry_types};
 use apelora_pages::{
-    AuditFilter, FlashMessage, Form, FormAction, HoldPermissions, InstanceFilter, Node, NodeList, NodesQuery,
-    Section, ServerPage, ServerPermissions, ServersPage, TimelineSpan, Viewer,
+    AuditFilter, FailedServer, FlashMessage, Form, FormAction, HoldPermissions, InstanceFilter, Node,
+    NodeList, NodesQuery, Section, ServerPage, ServerPermissions, ServersPage, TimelineSpan, Viewer,
 };
 use apelora_store::NodeFilter;
 use axum::Router;
@@ -24,7 +24,7 @@ use serde_json::Value;
 use time::PrimitiveDateTime;
 use tracing::error;
 
-use super::{forms, holds, node_search, viewer};
+use super::{forms, holds, incidents, node_search, settings, viewer};
 use crate::app::{App, PermittedChanges};
 use crate::authorise::{self, authorise};
 use crate::error::ApiError;
@@ -36,7 +36,7 @@ use crate::simulation::Simulation;
 /// The path of the start page.
 pub(super) const START_PAGE: &str = "/ui/";
 
-const STATUS_URL: &str = "/apelora/v1/status";
+pub(super) const STATUS_URL: &str = "/apelora/v1/status";
 const INSTANCES_URL: &str = "/apelora/v1/instances";
 /// The API URL for the servers' state history of the last 24 hours.
 const STATES_URL: &str = "/apelora/v1/member-states";
@@ -67,13 +67,17 @@ pub(super) fn routes(api: &Api, apis: Router, document: &[u8]) -> Router {
         .route("/ui/", get(servers).post(forms::servers))
         .route("/ui/servers/{server}", get(server).post(forms::server))
         .route("/ui/instances", get(instances))
+        .route("/ui/capacity", get(capacity))
+        .route("/ui/incidents", get(incidents::list))
+        .route("/ui/incidents/{incident}", get(incidents::show))
+        .route("/ui/availability", get(incidents::availability))
         .route("/ui/holds", get(holds::list))
         .route("/ui/holds/release", get(holds::preview).post(holds::release))
         .route("/ui/holds/add", get(add_holds).post(holds::add))
         .route("/ui/nodes", get(nodes))
         .route("/ui/nodes/{node}", get(node).post(forms::node))
         .route("/ui/audit", get(audit))
-        .route("/ui/settings", get(settings))
+        .route("/ui/settings", get(settings::show).post(settings::change))
         .route("/ui/api", get(api_reference))
         .route("/ui", get(async || Success::see_other(START_PAGE)))
         .route("/ui/{*path}", get(async || ApiError::not_found("This page does not exist.")))
@@ -181,7 +185,7 @@ impl PageRequest {
     }
 
     /// Returns the page's user, without the verdict.
-    fn plain_viewer(&self) -> Viewer {
+    pub(super) fn plain_viewer(&self) -> Viewer {
         let viewer = viewer::for_caller(&self.pages.app, &self.request.caller);
         Viewer { notice: self.notice.clone(), form: self.form.clone(), ..viewer }
     }
@@ -208,8 +212,14 @@ pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
     let mut failures = Vec::new();
     for name in apelora_pages::failures(&members) {
         let name = utf8_percent_encode(name, NON_ALPHANUMERIC);
-        match page.get(&format!("/apelora/v1/members/{name}")).await {
-            Ok(detail) => failures.push(detail),
+        match page.get::<MemberDetail>(&format!("/apelora/v1/members/{name}")).await {
+            Ok(detail) => {
+                let may_lock = match &detail.member.node_uuid {
+                    Some(node) => page.hold_changes(node).await?.add.contains(&entry_types::POWER_LOCK),
+                    None => false,
+                };
+                failures.push(FailedServer { detail, may_lock });
+            }
             // It was removed since the list was read.
             Err(error) if error.status() == StatusCode::NOT_FOUND => {}
             Err(error) => return Err(error),
@@ -219,7 +229,9 @@ pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
     let simulated = page.pages.simulation.as_ref().map(|cluster| cluster.servers()).unwrap_or_default();
     let latest =
         if viewer.sections.contains(&Section::Audit) { recent_events(&page).await? } else { Vec::new() };
+    let open = if failures.is_empty() { Vec::new() } else { page.optional_incidents("open=true").await };
     let content = ServersPage {
+        incidents: &open,
         status: &status,
         members: &members,
         failures: &failures,
@@ -270,7 +282,9 @@ pub(super) async fn server(page: PageRequest) -> Result<Success, ApiError> {
     };
     let status: Status = page.get(STATUS_URL).await?;
     let instances = page.get(INSTANCES_URL).await?;
+    let incidents = page.optional_incidents(&format!("member={name}&limit=3")).await;
     let content = ServerPage {
+        incidents: &incidents,
         status: &status,
         detail: &detail,
         instances: &instances,
@@ -292,6 +306,11 @@ async fn instances(page: PageRequest) -> Result<Success, ApiError> {
     Ok(Success::html(apelora_pages::instances(&viewer, &status, &all, &InstanceFilter::parse(page.query()))))
 }
 
+async fn capacity(page: PageRequest) -> Result<Success, ApiError> {
+    let capacity = page.get("/apelora/v1/capacity").await?;
+    Ok(Success::html(apelora_pages::capacity(&page.viewer().await, &capacity, page.query())))
+}
+
 async fn nodes(page: PageRequest) -> Result<Success, ApiError> {
     let filter = NodesQuery::parse(page.query());
     let found = node_search::find(&page, &filter).await?;
@@ -303,7 +322,12 @@ async fn nodes(page: PageRequest) -> Result<Success, ApiError> {
             && authorise(caller, authorise::ENTRY_ADD, Some(&facts)).is_ok()
     };
     let viewer = page.viewer().await;
-    Ok(Success::html(apelora_pages::nodes(&viewer, &found, &filter, may_add)))
+    let planned = if viewer.sections.contains(&Section::Holds) {
+        page.planned_windows(&found).await?
+    } else {
+        Vec::new()
+    };
+    Ok(Success::html(apelora_pages::nodes(&viewer, &found, &planned, &filter, may_add)))
 }
 
 /// Shows the form for adding a hold to the nodes listed in the URL.
@@ -345,11 +369,6 @@ async fn audit(page: PageRequest) -> Result<Success, ApiError> {
         }
         Err(error) => Err(error),
     }
-}
-
-async fn settings(page: PageRequest) -> Result<Success, ApiError> {
-    let settings = page.get("/apelora/v1/settings").await?;
-    Ok(Success::html(apelora_pages::settings(&page.viewer().await, &settings)))
 }
 
 async fn api_reference(page: PageRequest) -> Success {

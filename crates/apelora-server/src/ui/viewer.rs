@@ -16,7 +16,9 @@ pub(super) const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) fn for_caller(app: &App, caller: &Caller) -> Viewer {
     let may_list = |all, own| authorise::visible_nodes(caller, all, own, None).is_ok();
     let may_see = |section: &Section| match section {
-        Section::Servers | Section::Instances => authorise(caller, authorise::MEMBER_GET, None).is_ok(),
+        Section::Servers | Section::Instances | Section::Capacity | Section::Incidents => {
+            authorise(caller, authorise::MEMBER_GET, None).is_ok()
+        }
         Section::Holds => may_list(authorise::ENTRIES_LIST_ALL, authorise::ENTRIES_LIST),
         Section::Nodes => may_list(authorise::NODE_LIST_ALL, authorise::NODE_LIST),
         Section::Audit => authorise(caller, authorise::AUDIT_GET, None).is_ok(),

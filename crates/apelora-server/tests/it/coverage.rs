@@ -129,7 +129,9 @@ async fn fill_template(cloud: &Cloud, operator: &str, template: &str, fence_reco
         cloud.call(operator, "POST", &path, None).await.expect(200);
         cloud.lab.delete_as_ironic(&node).await;
     }
+    let incidents = cloud.call(operator, "GET", "/apelora/v1/incidents", None).await.expect(200).json();
     template
+        .replace("{incident}", incidents["incidents"][0]["id"].as_str().unwrap())
         .replace("{target}", target["name"].as_str().unwrap())
         .replace("{node_ident}", &node)
         .replace("{request}/{ident}", &format!("update_node/{node}"))
@@ -150,6 +152,7 @@ async fn audit_actions(cloud: &Cloud) -> Vec<String> {
 async fn seed_failed_member(cloud: &Cloud) -> String {
     let worker = FakeWorker::start(&cloud.lab.store).await;
     worker.fail_members(&["s2"]).await;
+    crate::incidents::publish_failure(&worker).await;
     let fence_record = worker.record_refusal("s2", ReasonCode::BmcUnreachable).await;
     worker.record_check("s2", CheckFinding::Contradiction).await;
     worker.record_check("s2", CheckFinding::Good).await;

@@ -9,6 +9,7 @@ use apelora_fencing::condition::{Absence, Situation};
 use apelora_fencing::decide::Verdict;
 use apelora_fencing::decision_input::{LeaseFacts, MemberFacts, ViewFacts};
 use apelora_fencing::ids::{HolderId, Incarnation, RecordId};
+use apelora_fencing::outage::Sample;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::reason::ReasonCode;
 use apelora_fencing::status::{
@@ -137,6 +138,10 @@ impl FakeWorker {
         self.publish_text(&serde_json::to_string(report).unwrap()).await;
     }
 
+    pub(crate) async fn publish_with_sample(&self, report: &StatusDocument, sample: &Sample) {
+        self.leader.publish_with_sample(&serde_json::to_string(report).unwrap(), Some(sample)).await.unwrap();
+    }
+
     pub(crate) async fn publish_text(&self, text: &str) {
         self.leader.publish(text).await.unwrap();
     }
@@ -233,6 +238,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
     StatusDocument {
         lease_problems: Vec::new(),
         roster_problem: None,
+        capacity: None,
         worker: WORKER.to_owned(),
         dry_run: false,
         pass: Some(PassStatus {

@@ -55,9 +55,11 @@ async fn pages_show_what_the_api_knows() {
     lab.entry("rack1-n1", "hardware_failure", "disk <3>").await;
 
     let page = open(&lab, "/ui/").await;
-    let verdict = lab.get("/apelora/v1/status").await["headline"].as_str().unwrap().to_owned();
+    let status = lab.get("/apelora/v1/status").await;
+    let verdict = status["headline"].as_str().unwrap();
     assert!(verdict.starts_with("s2 failed and is being switched off."), "{verdict}");
-    assert_page(&page, 200, &format!("{verdict}</h1>"));
+    assert_eq!(status["brief"]["title"], "s2 is being switched off.");
+    assert_page(&page, 200, "s2 is being switched off.</h1>");
     let address = "/ui/servers/%3Cb%3Es9%2F%22%3F%26";
     assert!(page.body.contains(address) && !page.body.contains("<b>s9"), "{}", page.body);
     assert_page(&open(&lab, address).await, 200, "&lt;b&gt;s9/&quot;?&amp; runs, but is not protected.");
@@ -65,8 +67,8 @@ async fn pages_show_what_the_api_knows() {
     for (path, title) in [
         ("/ui/holds", "1 node is out of service."),
         ("/ui/holds?text=disk&type=hardware_failure&days=", "1 hold on 1 node matches."),
-        (&format!("/ui/nodes/{uuid}"), "rack1-n1 is out of service. You can release it."),
-        ("/ui/nodes/rack1-n1", "rack1-n1 is out of service. You can release it."),
+        (&format!("/ui/nodes/{uuid}"), "rack1-n1 is out of service.</h1>"),
+        ("/ui/nodes/rack1-n1", "rack1-n1 is out of service.</h1>"),
         ("/ui/audit", "What happened, newest first"),
         ("/ui/audit?member=&node=rack1-n1&from=2026-01-01", "What happened, newest first"),
         ("/ui/settings", "The BMC map is valid"),
@@ -79,7 +81,7 @@ async fn pages_show_what_the_api_knows() {
     }
     for path in ["/ui/", "/ui/servers/s1", "/ui/instances", "/ui/holds", "/ui/api", "/ui/docs/", "/ui/nope"] {
         let page = open(&lab, path).await.body;
-        assert!(page.contains(&format!("<title>{verdict} · ")), "{path}: {page}");
+        assert!(page.contains("<title>s2 is being switched off. · "), "{path}: {page}");
         assert!(page.contains("href=\"/ui/instances\""), "{path}: {page}");
     }
     let found = open(&lab, "/ui/instances?text=of-s3").await.expect(200).body;
@@ -269,7 +271,7 @@ async fn pages_show_what_policy_lets_the_reader_see() {
         let token = cloud.persona(persona);
         cloud.send(&[BROWSER, ("X-Auth-Token", &token)], "GET", path, None).await
     };
-    assert_page(&open("system-reader", "/ui/").await, 200, "s2 failed and is being switched off.");
+    assert_page(&open("system-reader", "/ui/").await, 200, "s2 is being switched off.");
     let all = open("system-reader", "/ui/holds").await;
     assert!(all.body.contains(">own</a>") && all.body.contains(">foreign</a>"), "{}", all.body);
 
@@ -284,7 +286,7 @@ async fn pages_show_what_policy_lets_the_reader_see() {
     assert_page(
         &open("owner-a-member", "/ui/nodes/own").await,
         200,
-        "own is out of service. You cannot release it.",
+        "own is out of service.</h1><p>You cannot release it.",
     );
     assert_page(&open("owner-a-member", "/ui/nodes/foreign").await, 404, "There is nothing here.");
     for path in ["/ui/servers/s2", "/ui/instances", "/ui/audit", "/ui/settings"] {

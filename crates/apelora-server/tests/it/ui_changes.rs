@@ -51,10 +51,7 @@ async fn holds_are_added_and_released_on_the_page_of_their_node() {
     let add = [("action", "add"), ("type", "hardware_failure"), ("reason", "disk <3>, HW-1")];
     assert_redirect(&send(&lab, path, &add).await, "/ui/nodes/n1?done=add");
     let page = open(&lab, "/ui/nodes/n1?done=add").await;
-    assert_contains(
-        &page,
-        &["The hold was added.", "n1 is out of service. You can release it.", "disk &lt;3&gt;, HW-1"],
-    );
+    assert_contains(&page, &["The hold was added.", "n1 is out of service.</h1>", "disk &lt;3&gt;, HW-1"]);
 
     // A rejected form keeps the user's input.
     let refused = send(&lab, path, &add).await.expect(409);

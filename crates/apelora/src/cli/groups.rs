@@ -11,7 +11,10 @@ const NAME_WIDTH: usize = 15;
 
 /// Each task with its commands.
 const GROUPS: [(&str, &[&str]); 8] = [
-    ("See what is going on", &["status", "instance", "audit", "fence", "settings", "report"]),
+    (
+        "See what is going on",
+        &["status", "instance", "incident", "availability", "audit", "fence", "settings", "report"],
+    ),
     ("Protect a cluster", &["setup", "bmc", "notify", "enable", "disable", "lease", "network-lease"]),
     ("Keep the hosts alike", &["host", "config"]),
     ("Work on servers", &["member", "node", "history"]),

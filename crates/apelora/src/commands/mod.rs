@@ -4,6 +4,7 @@ mod adopt;
 mod agent;
 mod api_client;
 mod audit;
+mod availability;
 mod bmc_add;
 mod bmc_certificate;
 mod bmc_check;
@@ -22,6 +23,7 @@ mod gateway;
 mod history;
 mod host;
 mod https;
+mod incident;
 mod lease;
 mod lease_hosts;
 mod login;
@@ -67,6 +69,8 @@ pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), CommandError> {
         Command::Enable(args) => switch::enable(args, environment),
         Command::Disable(args) => switch::disable(args, environment),
         Command::Instance(command) => status::run_instance(command, environment),
+        Command::Incident(command) => incident::run(*command, environment),
+        Command::Availability(args) => availability::run(*args, environment),
         Command::Setup(args) => setup::run(&args, &environment),
         Command::Host(command) => host::run(command, &environment),
         Command::Config(command) => config::run(command, &environment),

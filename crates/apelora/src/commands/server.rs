@@ -45,6 +45,8 @@ async fn serve(
         settings,
         public_endpoint: config.server.public_endpoint.clone(),
         proxy_headers: config.server.proxy_headers,
+        audit_retention: (config.server.audit_min_days > 0)
+            .then(|| Duration::from_secs(86_400) * config.server.audit_min_days),
         max_microversion: config.server.max_microversion(store.ironic_url().is_some()),
         typed_maintenance: config.server.pin_max_microversion.is_none(),
         ..ServerConfig::new(config.server.listen, host.as_str())

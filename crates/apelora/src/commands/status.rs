@@ -46,6 +46,7 @@ fn no_verdict(failure: &CommandError) -> Status {
         level: OpenEnum::Known(Level::Unknown),
         needs_person: true,
         headline: format!("There is no verdict: {failure}"),
+        brief: "There is no verdict.".to_owned().into(),
         protected: 0,
         servers: Vec::new(),
         findings: Vec::new(),

@@ -135,6 +135,7 @@ fn report(age: Duration) -> StatusDocument {
     StatusDocument {
         lease_problems: Vec::new(),
         roster_problem: None,
+        capacity: None,
         worker: "w1".to_owned(),
         dry_run: false,
         pass: Some(PassStatus {

@@ -1,0 +1,137 @@
+//! The Incidents page: the failures of servers, newest first.
+
+use apelora_api::{Incident, IncidentState, Incidents};
+use apelora_fencing::time::format_downtime;
+use maud::{Markup, html};
+
+use crate::form::Form;
+use crate::headline::Headline;
+use crate::layout::{Section, Viewer};
+use crate::member_state::{Tone, badge};
+use crate::text::{count, query_string, server_url, url_encode};
+use crate::time_format::PageTime;
+
+/// Maximum number of incidents per page.
+const PAGE_SIZE: &str = "50";
+/// The address of the Availability page.
+pub(crate) const AVAILABILITY_URL: &str = "/ui/availability";
+
+/// The address of an incident's page. With the name of a server instead of an id, it leads to the latest incident.
+pub fn incident_url(id: &str) -> String {
+    format!("{}/{}", Section::Incidents.url(), url_encode(id))
+}
+
+/// The arguments in the URL of the Incidents page.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct IncidentFilter {
+    member: String,
+    /// The id of the last incident of the page before.
+    marker: String,
+}
+
+impl IncidentFilter {
+    /// Parses the query string of the page's URL. Unknown arguments are ignored.
+    pub fn parse(query: &str) -> Self {
+        let form = Form::parse(query.as_bytes());
+        Self { member: form.get("member").to_owned(), marker: form.get("marker").to_owned() }
+    }
+
+    /// The API URL that returns the incidents of the page.
+    pub fn api_url(&self) -> String {
+        let pairs = [("member", &*self.member), ("marker", &self.marker), ("limit", PAGE_SIZE)];
+        format!("/apelora/v1/incidents?{}", query_string(&pairs))
+    }
+}
+
+/// The address of the incidents of `member`, or of all if that is empty, after `marker`.
+pub(crate) fn list_url(member: &str, marker: &str) -> String {
+    format!("{}?{}", Section::Incidents.url(), query_string(&[("member", member), ("marker", marker)]))
+}
+
+/// Renders the Incidents page.
+pub fn incidents(viewer: &Viewer, page: &Incidents, filter: &IncidentFilter) -> String {
+    let content = html! {
+        (headline(page, filter).render(None))
+        (tabs(false))
+        @if !page.incidents.is_empty() { section #incidents.card { (table(viewer.clock(), &page.incidents)) } }
+        @if page.next.is_some() || *filter != IncidentFilter::default() {
+            nav.actions aria-label="More" {
+                @if let Some(last) = page.incidents.last().filter(|_| page.next.is_some()) {
+                    a.button href=(list_url(&filter.member, &last.id)) { "Older" }
+                }
+                @if *filter != IncidentFilter::default() { a.button href=(Section::Incidents.url()) { "All incidents" } }
+            }
+        }
+    };
+    viewer.page(Some(Section::Incidents), "Incidents", &content)
+}
+
+fn headline(page: &Incidents, filter: &IncidentFilter) -> Headline {
+    let of = if filter.member.is_empty() { String::new() } else { format!(" of {}", filter.member) };
+    match page.incidents.iter().filter(|incident| state(incident).0 == Tone::Wrong).count() {
+        _ if !filter.marker.is_empty() => Headline::new(Tone::Fine, format!("Older incidents{of}")),
+        _ if page.incidents.is_empty() => Headline::new(Tone::Fine, format!("No incident{of} is recorded."))
+            .with_detail("An incident begins when a server stops answering outside planned work."),
+        0 => Headline::new(Tone::Fine, format!("No incident{of} is going on.")),
+        1 => Headline::new(Tone::Wrong, format!("1 incident{of} is going on.")),
+        open => Headline::new(Tone::Wrong, format!("{}{of} are going on.", count(open, "incident"))),
+    }
+}
+
+/// Renders the links between the incidents and the availability.
+pub(crate) fn tabs(is_availability: bool) -> Markup {
+    html! {
+        nav #tabs.tabs aria-label="Incidents and availability" {
+            a href=(Section::Incidents.url()) aria-current=[(!is_availability).then_some("page")] { "Incidents" }
+            a href=(AVAILABILITY_URL) aria-current=[is_availability.then_some("page")] { "Availability" }
+        }
+    }
+}
+
+/// Returns the tone and the label of an incident's state.
+pub(crate) fn state(incident: &Incident) -> (Tone, &'static str) {
+    match incident.state.known() {
+        Some(IncidentState::ServerAway) => (Tone::Wrong, "Server away"),
+        Some(IncidentState::InstancesDown) => (Tone::Wrong, "Instances down"),
+        Some(IncidentState::Ended) => (Tone::Fine, "Ended"),
+        Some(IncidentState::Unknown) | None => (Tone::Off, "Partly recorded"),
+    }
+}
+
+/// Renders the card with the latest incidents of a server.
+pub(crate) fn card(clock: PageTime, member: &str, incidents: &[Incident]) -> Markup {
+    html! {
+        @if !incidents.is_empty() {
+            section #incidents.card {
+                h2 { "Its latest incidents" }
+                (table(clock, incidents))
+                p { a href=(list_url(member, "")) { "All its incidents" } }
+            }
+        }
+    }
+}
+
+fn table(clock: PageTime, incidents: &[Incident]) -> Markup {
+    html! {
+        table.stacked {
+            thead { tr {
+                th { "Began" } th { "Server" } th { "State" } th { "Away for" } th { "Instances down" } th { "Longest downtime" }
+            } }
+            tbody {
+                @for incident in incidents {
+                    @let (tone, label) = state(incident);
+                    tr id={ "incident-" (url_encode(&incident.id)) } {
+                        th scope="row" { a href=(incident_url(&incident.id)) { (clock.date_and_time(&incident.began_at)) } }
+                        td data-label="Server" { a href=(server_url(&incident.member)) { (incident.member) } }
+                        td data-label="State" { (badge(tone, label)) }
+                        td data-label="Away for" { @if let Some(secs) = incident.away_secs { (format_downtime(secs)) } }
+                        td data-label="Instances down" { @if let Some(down) = incident.instances_down { (down) } }
+                        td data-label="Longest downtime" {
+                            @if let Some(secs) = incident.longest_downtime_secs { (format_downtime(secs)) }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}

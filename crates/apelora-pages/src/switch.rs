@@ -1,0 +1,43 @@
+//! The card of the Settings page that enables and disables protection.
+
+use apelora_api::Leader;
+use maud::{Markup, html};
+
+use crate::form::{FormAction, submit, text_field};
+use crate::layout::Viewer;
+use crate::member_state::{Tone, badge};
+use crate::settings::SettingsPermissions;
+
+/// Renders the card. Without a recent report of the leader, it offers both changes.
+pub(crate) fn card(viewer: &Viewer, leader: &Leader, permissions: SettingsPermissions) -> Markup {
+    let dry_run = leader.dry_run.filter(|_| leader.current);
+    html! {
+        section #protection.card {
+            h2 { "Protection" }
+            p {
+                @match dry_run {
+                    Some(false) => { (badge(Tone::Fine, "Enabled")) " A failed server is switched off, and its instances restart elsewhere." }
+                    Some(true) => { (badge(Tone::Wait, "Dry run")) " Nothing is switched off or restarted." }
+                    None => { (badge(Tone::Wrong, "Not known")) " No leading worker has reported lately." }
+                }
+            }
+            @if permissions.enable && dry_run != Some(false) {
+                (form(viewer, FormAction::Enable, "Enable protection", "A server that has failed already is switched off at once."))
+            }
+            @if permissions.disable && dry_run != Some(true) {
+                (form(viewer, FormAction::Disable, "Disable protection", "Until somebody enables it again, every failure needs a person."))
+            }
+        }
+    }
+}
+
+fn form(viewer: &Viewer, action: FormAction, text: &str, consequence: &str) -> Markup {
+    let refused = viewer.refused_form(action, None);
+    html! {
+        details id=(action.as_str()) open[refused.is_some()] data-keep[refused.is_some()] {
+            summary { (text) "…" }
+            p { (consequence) }
+            form.row method="post" { (text_field(refused, "reason", "Why?", "")) (submit(action, "grave", text)) }
+        }
+    }
+}

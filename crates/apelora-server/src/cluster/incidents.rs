@@ -1,0 +1,158 @@
+//! The failures of servers: `GET /apelora/v1/incidents`.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use apelora_api::{AuditRow, FenceRecord, IncidentDetail, Incidents};
+use apelora_fencing::MemberName;
+use apelora_fencing::outage::{Outage, UnixTime, WATCH_RESUMED};
+use apelora_incidents::{Failure, PastProof, failures, parse_id, unix_time, utc};
+use apelora_store::{AuditQuery, OpenOutages, ProofQuery, RecordQuery};
+use axum::extract::Path;
+
+use super::extractors::{AllowedRequest, Json, member_name};
+use super::{audit_search, fence_records};
+use crate::app::{App, store_error};
+use crate::args::PAGE_MAX;
+use crate::error::ApiError;
+
+const INCIDENTS: &str = "/apelora/v1/incidents";
+/// The audit actions that name no member, and matter for every failure.
+const CLUSTER_ACTIONS: [&str; 3] = ["cluster.enabled", "cluster.disabled", WATCH_RESUMED];
+/// Maximum number of audit rows of one kind that are read for an incident.
+const ROWS_MAX: u32 = 5_000;
+/// Maximum number of fence records of an incident. The latest ones are shown.
+const RECORDS_MAX: usize = 20;
+
+/// Lists the failures of servers, newest first.
+#[utoipa::path(
+    get,
+    path = INCIDENTS,
+    operation_id = "ListIncidents",
+    params(
+        ("member" = Option<String>, Query, description = "Only incidents of this member"),
+        ("open" = Option<String>, Query, description = "`true`: only incidents that have not ended"),
+        ("limit" = Option<String>, Query, description = "Incidents on a page, 1 to 1000"),
+        ("marker" = Option<String>, Query, description = "The id of the last incident of the page before"),
+    ),
+    responses((status = 200, description = "A page of incidents", body = Incidents))
+)]
+pub(super) async fn list(call: AllowedRequest) -> Result<Json<Incidents>, ApiError> {
+    let args = call.request.query();
+    args.deny_unknown(&["member", "open", "marker", "limit"])?;
+    let member = args.text("member")?.map(member_name).transpose()?;
+    let bad_marker =
+        || ApiError::bad_request("The marker must be the id of an incident, such as 20270115-032104-s3");
+    let marker = args.text("marker")?.map(|id| parse_id(id).ok_or_else(bad_marker)).transpose()?;
+    let limit = args.limit(PAGE_MAX)? as usize;
+    let (now, mut all) =
+        read_failures(&call.app, member.as_ref(), args.bool("open")?.unwrap_or(false)).await?;
+    all.retain(|failure| marker.is_none_or(|marker| failure.key() < marker));
+    let incidents: Vec<_> = all.iter().take(limit).map(|failure| failure.summary(now)).collect();
+    let last = incidents.last().filter(|_| all.len() > limit);
+    let next = last.map(|last| args.next_page_url(&call.base, INCIDENTS, &last.id));
+    Ok(Json(Incidents { incidents, next }))
+}
+
+/// Shows an incident: its steps, the downtime of each instance, and the evidence.
+#[utoipa::path(
+    get,
+    path = "/apelora/v1/incidents/{incident}",
+    operation_id = "ShowIncident",
+    responses((status = 200, description = "The incident", body = IncidentDetail))
+)]
+pub(super) async fn show(
+    call: AllowedRequest,
+    Path(id): Path<String>,
+) -> Result<Json<IncidentDetail>, ApiError> {
+    call.request.query().deny_unknown(&[])?;
+    let not_found = || ApiError::not_found("No incident has this id. `apelora incident list` shows the ids");
+    let key = parse_id(&id).ok_or_else(not_found)?;
+    let member = member_name(key.1).map_err(|_| not_found())?;
+    let (now, all) = read_failures(&call.app, Some(&member), false).await?;
+    let failure = all.iter().find(|failure| failure.key() == key).ok_or_else(not_found)?;
+    let window = failure.window(now);
+    let rows = audit_rows(&call.app, &member, &window).await?;
+    let records = records(&call.app, &member, &window).await?;
+    Ok(Json(apelora_incidents::detail(failure, &rows, records, now)))
+}
+
+/// Adds the outages that have ended at `since` or later to those that were `open` a moment ago.
+pub(super) async fn all_outages(
+    app: &App,
+    mut open: Vec<Outage>,
+    since: UnixTime,
+) -> Result<Vec<Outage>, ApiError> {
+    let mut ended = app.store().ended_incidents(since).await.map_err(store_error)?;
+    ended.extend(app.store().ended_downtimes(since).await.map_err(store_error)?);
+    let is_same = |a: &Outage, b: &Outage| {
+        (a.noticed_at, &a.member, a.server.is_some()) == (b.noticed_at, &b.member, b.server.is_some())
+    };
+    open.retain(|outage| !ended.iter().any(|other| is_same(outage, other)));
+    ended.extend(open);
+    Ok(ended)
+}
+
+/// Returns the database's time, and the failures of `member` or of all members, newest first.
+async fn read_failures(
+    app: &App,
+    member: Option<&MemberName>,
+    only_open: bool,
+) -> Result<(UnixTime, Vec<Failure>), ApiError> {
+    let OpenOutages { now, tracker } = app.store().open_outages().await.map_err(store_error)?;
+    let (mut outages, mut proofs) = (tracker.open, Vec::new());
+    if !only_open {
+        outages = all_outages(app, outages, 0).await?;
+        let query = ProofQuery { member: member.cloned(), before: None, limit: u32::MAX };
+        let stored = app.store().proofs(&query).await.map_err(store_error)?.into_iter();
+        proofs.extend(stored.map(|it| PastProof {
+            member: it.member,
+            incarnation: it.incarnation,
+            at: unix_time(it.at),
+        }));
+    }
+    outages.retain(|outage| member.is_none_or(|member| outage.member == *member));
+    Ok((now, failures(outages, proofs)))
+}
+
+/// Reads the audit rows in `window` about the member, its nodes and the whole cluster, oldest first.
+async fn audit_rows(
+    app: &App,
+    member: &MemberName,
+    window: &Range<UnixTime>,
+) -> Result<Vec<AuditRow>, ApiError> {
+    let (from, until) = (Some(utc(window.start)), Some(utc(window.end)));
+    let in_window = AuditQuery { from, until, limit: ROWS_MAX, ..AuditQuery::default() };
+    let own = AuditQuery { member: Some(member.to_string()), ..in_window.clone() };
+    let mut rows = app.store().audit(&own).await.map_err(store_error)?;
+    // The member may have had another node at that time.
+    let mut nodes: BTreeSet<_> = rows.iter().filter_map(|row| row.node_uuid.clone()).collect();
+    let mut links = app.store().member_nodes().await.map_err(store_error)?;
+    nodes.extend(links.remove(member).and_then(|links| links.node).map(|node| node.uuid));
+    let by_node = nodes.into_iter().map(|uuid| AuditQuery { node_uuid: Some(uuid), ..in_window.clone() });
+    let by_action =
+        CLUSTER_ACTIONS.map(|action| AuditQuery { action: Some(action.to_owned()), ..in_window.clone() });
+    for query in by_node.chain(by_action).collect::<Vec<_>>() {
+        rows.extend(app.store().audit(&query).await.map_err(store_error)?);
+    }
+    rows.sort_by_key(|row| (row.at, row.seq));
+    rows.dedup_by_key(|row| row.seq);
+    Ok(rows.into_iter().map(audit_search::to_response).collect())
+}
+
+/// Reads the member's fence records that began in `window`, with their evidence.
+async fn records(
+    app: &App,
+    member: &MemberName,
+    window: &Range<UnixTime>,
+) -> Result<Vec<FenceRecord>, ApiError> {
+    let query = RecordQuery { member: Some(member.clone()), limit: u32::MAX, ..RecordQuery::default() };
+    let mut all = app.store().fence_records(&query).await.map_err(store_error)?;
+    all.retain(|record| window.contains(&unix_time(record.intent_at)));
+    let mut records = Vec::new();
+    for record in all.into_iter().take(RECORDS_MAX) {
+        let found = app.store().fence_record(record.id).await.map_err(store_error)?;
+        records.extend(found.map(|(row, evidence)| fence_records::to_response(row, Some(evidence))));
+    }
+    Ok(records)
+}

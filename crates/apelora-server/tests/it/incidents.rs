@@ -1,0 +1,187 @@
+//! Tests incidents and availability, from the leader's samples to the API and the pages.
+
+use std::time::Duration;
+
+use apelora_fencing::outage::{InstanceSample, LastAnswer, Liveness, MemberSample, RunState, Sample};
+use apelora_fencing::recovery::InstanceId;
+use apelora_fencing::write::{ObservedMember, OnlineDetails};
+use serde_json::{Value, json};
+
+use crate::client;
+use crate::fake_worker::{FakeWorker, report};
+use crate::lab::{Lab, engines};
+use crate::ui_changes::{assert_contains, assert_redirect, open};
+
+const INCIDENTS: &str = "/apelora/v1/incidents";
+/// An instance's name that must stay text.
+const WEB: &str = "<web>";
+
+/// Publishes a sample in which s1 runs. The instance is on s2 unless it runs.
+async fn publish(worker: &FakeWorker, is_s2_away: bool, is_planned: bool, state: RunState) {
+    let away =
+        Liveness::Away { last_answer: LastAnswer::Heartbeat(Duration::from_secs(25)), is_silent: true };
+    let member =
+        |name: &str, liveness| MemberSample { name: name.into(), liveness, is_planned, uptime: None };
+    let up = Liveness::Up(Duration::ZERO);
+    let location = if matches!(state, RunState::Running(_)) { "s1" } else { "s2" };
+    let sample = Sample {
+        members: vec![member("s1", up), member("s2", if is_s2_away { away } else { up })],
+        instances: vec![InstanceSample { id: InstanceId::new("shop", WEB), member: location.into(), state }],
+        is_evacuating: false,
+    };
+    worker.publish_with_sample(&report(&[("s1", "Online"), ("s2", "Online")]), &sample).await;
+}
+
+const RUNS: RunState = RunState::Running(Duration::ZERO);
+
+/// Begins an incident of s2, and leaves the status document empty.
+pub(crate) async fn publish_failure(worker: &FakeWorker) {
+    publish(worker, true, false, RunState::Unseen).await;
+    worker.publish_text("{}").await;
+}
+
+async fn actions(lab: &Lab) -> Vec<String> {
+    let rows = lab.get("/apelora/v1/audit").await["audit"].as_array().unwrap().clone();
+    rows.iter().map(|row| row["action"].as_str().unwrap().to_owned()).collect()
+}
+
+/// Lets `secs` seconds pass on the database's clock, and elects a new leader.
+async fn later(lab: &Lab, worker: FakeWorker, secs: u64) -> FakeWorker {
+    worker.resign().await;
+    lab.store.shift_clock(Duration::from_secs(secs));
+    FakeWorker::start(&lab.store).await
+}
+
+async fn confirm_off(lab: &Lab) {
+    let body = json!({"member": "s2", "incarnation": 1, "reason": "cables pulled"});
+    lab.call("POST", "/apelora/v1/members/s2/confirm-off", Some(body)).await.expect(200);
+    // The lab's server has a clock of its own.
+    lab.sql("UPDATE apelora_audit SET at = datetime('now') || '.000000' WHERE user = 'noauth'").await;
+}
+
+#[track_caller]
+fn assert_about(secs: &Value, expected: u64) {
+    assert!((expected..expected + 20).contains(&secs.as_u64().unwrap()), "{secs} is not about {expected}");
+}
+
+#[tokio::test]
+async fn an_incident_outlasts_its_leader_and_ends_with_the_return() {
+    for (engine, lab) in engines().await {
+        let worker = FakeWorker::start(&lab.store).await;
+        publish(&worker, false, false, RUNS).await;
+        let worker = later(&lab, worker, 1_000).await;
+        publish(&worker, true, false, RunState::Unseen).await;
+        let listed = lab.get(&format!("{INCIDENTS}?open=true")).await["incidents"][0].clone();
+        assert_eq!(
+            (&listed["state"], &listed["instances_down"]),
+            (&json!("server_away"), &json!(1)),
+            "{engine}"
+        );
+        let id = listed["id"].as_str().unwrap();
+
+        let worker = later(&lab, worker, 100).await;
+        publish(&worker, true, false, RUNS).await;
+        let worker = later(&lab, worker, 200).await;
+        publish(&worker, false, false, RUNS).await;
+        let mut written = actions(&lab).await;
+        written.retain(|action| action != "cluster.watch.resumed");
+        assert_eq!(written, ["cluster.member.silent", "cluster.member.returned", "cluster.incident.ended"]);
+        assert_eq!(lab.get(&format!("{INCIDENTS}?open=true")).await["incidents"], json!([]));
+
+        let detail = lab.get(&format!("{INCIDENTS}/{id}")).await;
+        assert_eq!(
+            (&detail["incident"]["state"], &detail["instances"][0]["moved_to"]),
+            (&json!("ended"), &json!("s1"))
+        );
+        assert_about(&detail["incident"]["away_secs"], 325);
+        assert_about(&detail["instances"][0]["downtime_secs"], 125);
+        let availability = lab.get("/apelora/v1/availability").await;
+        assert_eq!(availability["instances"][0]["periods"][0]["outages"], 1);
+        assert_about(&availability["servers"][1]["periods"][2]["unplanned_secs"], 323);
+        assert_about(&availability["periods"][0]["not_watched_secs"], 1_300);
+
+        let page = format!("/ui/incidents/{id}");
+        assert_redirect(&client::send(lab.address, "GET", "/ui/incidents/s2", &[], None).await, &page);
+        for path in [&*page, "/ui/availability?days=90"] {
+            assert_contains(&open(&lab, path).await, &["shop/&lt;web&gt;"]);
+        }
+        for path in ["/ui/incidents", "/ui/servers/s2", "/ui/"] {
+            assert_contains(&open(&lab, path).await, &[&page]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_end_of_a_proof_and_the_return_are_one_row() {
+    let lab = Lab::sqlite().await;
+    let worker = FakeWorker::start(&lab.store).await;
+    worker.fail_members(&["s2"]).await;
+    publish(&worker, true, false, RunState::Unseen).await;
+    worker.publish(&report(&[("s1", "Online"), ("s2", "Offline")])).await;
+    confirm_off(&lab).await;
+    let worker = later(&lab, worker, 20).await;
+    worker.observe(&["s2"], &ObservedMember::Online(OnlineDetails::default())).await;
+    publish(&worker, false, false, RUNS).await;
+    assert_eq!(actions(&lab).await.iter().filter(|action| *action == "cluster.member.returned").count(), 1);
+    let list = lab.get(INCIDENTS).await["incidents"].clone();
+    let [incident] = &list.as_array().unwrap()[..] else { panic!("{list}") };
+    let steps = lab.get(&format!("{INCIDENTS}/{}", incident["id"].as_str().unwrap())).await["steps"].clone();
+    let confirmed =
+        steps.as_array().unwrap().iter().find(|step| step["kind"] == "cluster.member.confirmed_off");
+    assert_eq!(confirmed.unwrap()["actor"], "anonymous");
+}
+
+#[tokio::test]
+async fn a_proof_without_an_outage_is_an_incident_and_planned_work_is_none() {
+    let lab = Lab::sqlite().await;
+    let worker = FakeWorker::start(&lab.store).await;
+    worker.fail_members(&["s2"]).await;
+    worker.publish(&report(&[("s1", "Online"), ("s2", "Offline")])).await;
+    confirm_off(&lab).await;
+    let worker = later(&lab, worker, 600).await;
+    worker.observe(&["s2"], &ObservedMember::Online(OnlineDetails::default())).await;
+    publish(&worker, false, false, RUNS).await;
+    let mut worker = worker;
+    for is_planned in [true, false] {
+        worker = later(&lab, worker, 600).await;
+        publish(&worker, true, is_planned, RunState::Unseen).await;
+        publish(&worker, false, is_planned, RUNS).await;
+    }
+    let first = lab.get(&format!("{INCIDENTS}?limit=1")).await;
+    let next = first["next"].as_str().unwrap();
+    let second = lab.get(&next[next.find(INCIDENTS).unwrap()..]).await;
+    assert_eq!(
+        (&first["incidents"][0]["start"], &second["incidents"][0]["start"]),
+        (&json!("last_answer"), &json!("first_record"))
+    );
+    assert_eq!(second["next"], Value::Null);
+    let earlier = lab.get(&format!("{INCIDENTS}/{}", second["incidents"][0]["id"].as_str().unwrap())).await;
+    assert_about(&earlier["incident"]["away_secs"], 600);
+    let downtime = &lab.get("/apelora/v1/availability").await["servers"][1]["periods"][0];
+    assert_about(&downtime["planned_secs"], 24);
+    assert_about(&downtime["unplanned_secs"], 24);
+}
+
+#[tokio::test]
+async fn time_whose_audit_rows_are_deleted_counts_as_unknown() {
+    let lab = Lab::configured(|config| config.audit_retention = Some(Duration::from_secs(7 * 86_400))).await;
+    assert_eq!(lab.get("/apelora/v1/availability").await["known_since"], Value::Null);
+    let worker = FakeWorker::start(&lab.store).await;
+    publish(&worker, false, false, RUNS).await;
+    lab.store.shift_clock(Duration::from_secs(20 * 86_400));
+    let month =
+        json!({"days": 30, "watched_secs": 0, "not_watched_secs": 7 * 86_400, "unknown_secs": 23 * 86_400});
+    assert_eq!(lab.get("/apelora/v1/availability").await["periods"][0], month);
+}
+
+#[tokio::test]
+async fn wrong_ids_get_a_remedy() {
+    let lab = Lab::sqlite().await;
+    for (path, status) in
+        [("/s3", 404), ("/20270115-032104-s3", 404), ("/20270115-032104-", 404), ("?marker=7", 400)]
+    {
+        let answer = lab.call("GET", &format!("{INCIDENTS}{path}"), None).await.expect(status);
+        assert!(answer.body.contains("id"), "{}", answer.body);
+    }
+    client::send(lab.address, "GET", "/ui/incidents/s9", &[], None).await.expect(404);
+}

@@ -1,0 +1,58 @@
+//! Implements `apelora availability`.
+
+use std::cmp::Reverse;
+
+use apelora_client::api::{Availability, Downtimes};
+use apelora_fencing::recovery::InstanceId;
+use apelora_fencing::time::format_downtime;
+
+use super::api_client;
+use crate::cli::AvailabilityArgs;
+use crate::command_error::CommandError;
+use crate::config::EnvVars;
+use crate::output::{print, terminal_width};
+use crate::printable::short_time;
+use crate::table::{Fit, Table, hanging_indent};
+
+pub(super) fn run(args: AvailabilityArgs, environment: EnvVars) -> Result<(), CommandError> {
+    let (client, format) = api_client::create(args.client, environment)?;
+    let availability = api_client::block_on(client.availability())?;
+    print(format, &render(&availability, args.days, terminal_width()), &availability)
+}
+
+fn render(all: &Availability, days: u16, max_width: Option<usize>) -> String {
+    let (Some(since), Some(period)) =
+        (&all.known_since, all.periods.iter().find(|period| period.days == days))
+    else {
+        return "No downtime is known: no worker has recorded any time yet.".to_owned();
+    };
+    let mut text =
+        format!("Of the last {days} days, Apelora watched {}", format_downtime(period.watched_secs));
+    if period.not_watched_secs > 0 {
+        text += &format!(", and was not watching for {}", format_downtime(period.not_watched_secs));
+    }
+    if period.unknown_secs > 0 {
+        text += &format!(". Nothing is known about the time before {} UTC", short_time(since));
+    }
+    text += ". Each downtime is an upper limit.";
+    let tables = [("Instance", &all.instances), ("Server", &all.servers)]
+        .into_iter()
+        .filter(|(_, rows)| !rows.is_empty());
+    let tables = tables.map(|(kind, rows)| table(kind, rows, days, max_width));
+    std::iter::once(hanging_indent("", &text, max_width)).chain(tables).collect::<Vec<_>>().join("\n\n")
+}
+
+/// Formats one row for each server or instance, the longest downtime first.
+fn table(kind: &str, all: &[Downtimes], days: u16, max_width: Option<usize>) -> String {
+    let mut rows: Vec<_> = all.iter().map(|one| (one, one.within(days))).collect();
+    rows.sort_by_key(|(_, downtime)| Reverse((downtime.unplanned_secs, downtime.planned_secs)));
+    let time = |secs| (secs > 0).then(|| format_downtime(secs));
+    Table::new(&rows)
+        .column(kind, Fit::Full, |(one, _)| {
+            InstanceId::label(one.project.as_deref().unwrap_or("default"), &one.name)
+        })
+        .optional("Unplanned", Fit::Full, |(_, downtime)| time(downtime.unplanned_secs))
+        .optional("Planned", Fit::Full, |(_, downtime)| time(downtime.planned_secs))
+        .column("Times down", Fit::Full, |(_, downtime)| downtime.outages)
+        .render(max_width)
+}

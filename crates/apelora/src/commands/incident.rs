@@ -1,0 +1,113 @@
+//! Implements `apelora incident`.
+
+use apelora_client::api::{Incident, IncidentDetail, Incidents};
+use apelora_client::{Client, ClientError};
+use apelora_fencing::recovery::InstanceId;
+use apelora_fencing::time::format_downtime;
+use apelora_incidents::{format_offset, limit_word, markdown, parse_id};
+
+use super::api_client::{self, block_on};
+use crate::cli::{ClientArgs, IncidentCommand, IncidentFormat, OutputArgs};
+use crate::command_error::CommandError;
+use crate::config::EnvVars;
+use crate::output::{Format, print, print_raw, terminal_width};
+use crate::printable::{printable, short_time};
+use crate::table::{Fit, Table, hanging_indent};
+
+/// The most incidents that one request returns.
+const PAGE_MAX: u32 = 1_000;
+
+pub(super) fn run(command: IncidentCommand, environment: EnvVars) -> Result<(), CommandError> {
+    match command {
+        IncidentCommand::List { member, limit, client } => {
+            let (client, format) = api_client::create(client, environment)?;
+            let incidents = block_on(list(&client, member.as_deref(), limit.unwrap_or(u32::MAX)))?;
+            let text = match &member {
+                _ if !incidents.is_empty() => table(&incidents, terminal_width()),
+                Some(member) => format!("No incident of {} is recorded.", printable(member)),
+                None => "No incident is recorded.".to_owned(),
+            };
+            print(format, &text, &Incidents { incidents, next: None })
+        }
+        IncidentCommand::Show { incident, config, format } => {
+            let output = OutputArgs {
+                format: if format == IncidentFormat::Json { Format::Json } else { Format::Text },
+            };
+            let (client, plain_format) = api_client::create(ClientArgs { config, output }, environment)?;
+            let detail = block_on(find(&client, &incident))?.ok_or_else(|| {
+                CommandError::escaped(format!(
+                    "{incident} is neither the id of an incident nor a member that has had one. `apelora incident list` shows the ids"
+                ))
+            })?;
+            match format {
+                IncidentFormat::Markdown => print_raw(&markdown(&detail)),
+                IncidentFormat::Text | IncidentFormat::Json => {
+                    print(plain_format, &render(&detail, terminal_width()), &detail)
+                }
+            }
+        }
+    }
+}
+
+async fn list(client: &Client, member: Option<&str>, mut limit: u32) -> Result<Vec<Incident>, ClientError> {
+    let mut all: Vec<Incident> = Vec::new();
+    loop {
+        let page =
+            client.incidents(member, all.last().map(|last| last.id.as_str()), limit.min(PAGE_MAX)).await?;
+        limit = limit.saturating_sub(PAGE_MAX);
+        all.extend(page.incidents);
+        if page.next.is_none() || limit == 0 {
+            return Ok(all);
+        }
+    }
+}
+
+/// Reads the incident with the id `name`, or else the latest one of the member `name`.
+async fn find(client: &Client, name: &str) -> Result<Option<IncidentDetail>, ClientError> {
+    let id = match parse_id(name) {
+        Some(_) => Some(name.to_owned()),
+        None => list(client, Some(name), 1).await?.pop().map(|latest| latest.id),
+    };
+    let Some(id) = id else { return Ok(None) };
+    client.incident(&id).await.map(Some)
+}
+
+fn table(incidents: &[Incident], max_width: Option<usize>) -> String {
+    Table::new(incidents)
+        .column("Incident", Fit::Full, |incident| &incident.id)
+        .column("Began (UTC)", Fit::Full, |incident| short_time(&incident.began_at))
+        .column("State", Fit::Full, |incident| incident.state.as_str().replace('_', " "))
+        .optional("Away", Fit::Wrap, |incident| incident.away_secs.map(format_downtime))
+        .optional("Instances down", Fit::Wrap, |incident| incident.instances_down)
+        .optional("Longest", Fit::Wrap, |incident| incident.longest_downtime_secs.map(format_downtime))
+        .render(max_width)
+}
+
+fn render(detail: &IncidentDetail, max_width: Option<usize>) -> String {
+    let IncidentDetail { incident, steps, instances, records, notes } = detail;
+    let steps = Table::new(steps)
+        .column("Time (UTC)", Fit::Full, |step| short_time(&step.at))
+        .column("After", Fit::Full, |step| format_offset(step.after_secs))
+        .column("What happened", Fit::Wrap, |step| &step.sentence)
+        .if_any("By", Fit::Truncate, |step| step.actor.as_ref());
+    let mut parts = vec![
+        hanging_indent("", &format!("{}: {}", incident.id, incident.sentence), max_width),
+        steps.render(max_width),
+    ];
+    if !instances.is_empty() {
+        let table = Table::new(instances)
+            .column("Instance", Fit::Full, |instance| InstanceId::label(&instance.project, &instance.name))
+            .optional(&format!("Down {}", limit_word(incident)), Fit::Full, |it| {
+                it.downtime_secs.map(format_downtime)
+            })
+            .optional("Went to", Fit::Full, |instance| instance.moved_to.as_ref())
+            .column("Outcome", Fit::Wrap, |instance| &instance.sentence);
+        parts.push(table.render(max_width));
+    }
+    let evidence =
+        (!records.is_empty()).then_some("With `--format markdown` or `json`, this includes the evidence.");
+    let notes =
+        notes.iter().map(String::as_str).chain(evidence).map(|note| hanging_indent("* ", note, max_width));
+    parts.push(notes.collect::<Vec<_>>().join("\n"));
+    parts.join("\n\n")
+}
