@@ -14,10 +14,12 @@ from playwright.sync_api import expect
 from browser import PHONE, Browser, is_fit, looks_good, tab_to
 from demo import Demo
 from harness import ROOT, Api, equal, eventually, report
+from pages_clusters import large_cluster, small_cluster
 
 SHOTS = ROOT / '.work' / 'pages'
 PAGES = {'servers': '/ui/', 'server': '/ui/servers/s1', 'instances': '/ui/instances', 'holds': '/ui/holds',
          'nodes': '/ui/nodes', 'node': '/ui/nodes/rack2-n2', 'audit': '/ui/audit', 'settings': '/ui/settings', 'api': '/ui/api',
+         'capacity': '/ui/capacity?fails=s3', 'incidents': '/ui/incidents', 'availability': '/ui/availability',
          'planned': '/ui/holds?planned=true', 'document': '/ui/docs/pages', 'missing': '/ui/nothing'}
 TYPED_1_1 = {'OpenStack-API-Version': 'baremetal-maintenance 1.1'}
 PROTECTED = '4 of 4 servers are protected. Nothing is needed from you.'
@@ -55,6 +57,7 @@ def every_page():
             equal(page.title().startswith(PROTECTED), True, f'the title of {path}')
             looks_good(page, SHOTS / name, full=name not in ('settings', 'document'))
         page.goto('/ui/instances')
+        page.get_by_text('Search and filter').click()
         page.get_by_label('Search').fill('db2')
         page.get_by_label('Search').press('Enter')
         expect(page.locator('#instances tbody tr')).to_have_text([re.compile('db2shops3RunningMoves to s')])
@@ -79,17 +82,25 @@ def failure():
         expect(page.locator('#notice')).to_contain_text('Done.')
         expect(page).to_have_url(f'{demo.url}/ui/')
         page.evaluate('window.isSamePage = true')
-        outcome = re.compile(r'^s3 is off\. .*shop/queue run again\..* down until you switch s3 on\.')
+        expect(title).to_have_text('s3 is silent. 6 instances are down.')
+        expect(page.locator('#findings li', has_text='it is switched off in').get_by_role('button')).to_have_text(
+            'Stop the countdown: lock s3')
+        expect(page.locator('.fleet a.failed')).to_have_count(1)
+        looks_good(page, SHOTS / 'silent')
+        outcome = 's3 is off. 2 instances are down.'
         expect(title).to_have_text(outcome)
-        expect(other_tab).to_have_title(outcome)
+        expect(page.locator('#affected dd')).to_have_text(['cache licence', 'batch', 'build shop/db2 shop/queue'])
+        expect(other_tab).to_have_title(re.compile(f'^{outcome}'))
         other_tab.close()
         steps = page.locator('#failure-s3 .steps')
         expect(steps).to_contain_text('Instances run elsewhere (done)')
         expect(steps).to_contain_text('You repair it and switch it on (needs a person)')
         counts = [int(re.search(r'(\d+) instance', text)[1]) for text in page.locator('.fleet li').all_inner_texts()]
         equal(sum(counts), len(demo.api()('GET', '/apelora/v1/instances').json['instances']), 'each instance counts once')
-        page.get_by_role('link', name='12 min').click()
+        expect(steps).to_contain_text(re.compile(r'Instances run elsewhere \(done\)[0-9:]+ \+\d:\d\d'))
+        expect(page.locator('#findings').get_by_role('link', name='Open the BMC of s3')).to_be_visible()
         expect(page.locator('#lanes h2')).to_have_text('Last 12 minutes')
+        page.evaluate('document.querySelector("#notice")?.remove()')
         looks_good(page, SHOTS / 'failure')
         # What the reader unfolds and types stays while the page goes on.
         page.get_by_role('link', name='Everything about s3').click()
@@ -100,10 +111,47 @@ def failure():
         expect(title).to_have_text('s3 runs and is protected.')
         expect(guards).to_have_attribute('open', '')
         equal(page.evaluate('window.isSamePage'), True, 'the page was not reloaded')
+        morning_after(demo)
         equal(page.complaints, [], 'complaints')
         demo.process.send_signal(signal.SIGINT)
         expect(page.locator('#live')).to_contain_text('not live since')
         expect(page).to_have_title(re.compile('^Not live'))
+
+
+def morning_after(demo):
+    """After the repair of s3, the pages still tell its incident, also without the script."""
+    page = demo.open()
+    page.goto('/ui/')
+    expect(page.locator('#latest li').first).to_contain_text(re.compile('s3 was away for .* 6 instances were down'))
+    expect(page.locator('#away-s3')).to_contain_text(re.compile('batch build shop/db2 shop/queue.*move-back s3'))
+    looks_good(page, SHOTS / 'repaired')
+    page.get_by_role('link', name='What happened to s3').click()
+    looks_good(page, SHOTS / 'incident')
+    plain = demo.open(java_script_enabled=False)
+    plain.goto(page.url)
+    expect(plain.locator('#steps .milestone .what')).to_have_text([
+        's3 answers for the last time.', re.compile('^s3 is proven off'), '3 instances run again on other servers.', 's3 is back.'])
+    expect(plain.locator('#instances tr', has_text='licence')).to_contain_text('It came back with s3.')
+    expect(plain.locator('#instances tr', has_text='batch')).to_contain_text('left stopped')
+    plain.get_by_text('As Markdown').click()
+    expect(plain.locator('pre.report')).to_contain_text('# Failure of s3')
+    page.goto('/ui/availability')
+    expect(page.locator('h1')).to_have_text('6 instances had unplanned downtime.')
+    looks_good(page, SHOTS / 'downtime')
+    equal(page.complaints, [], 'complaints')
+
+
+def countdown():
+    """The lock beside the countdown keeps a silent server on."""
+    with Pages() as demo:
+        demo.wait_until_protected()
+        page = demo.open()
+        page.goto('/ui/')
+        demo.play('cut', 's2')
+        page.get_by_role('button', name='Stop the countdown: lock s2').click()
+        expect(page.locator('#work')).to_contain_text('I am looking at it')
+        expect(page.locator('h1')).to_have_text('s2 is silent during planned work.')
+        expect(page.locator('#decision')).to_contain_text('It is locked, so it is not switched off.')
 
 
 def planned_reboot():
@@ -344,6 +392,8 @@ if __name__ == '__main__':
     SHOTS.mkdir(parents=True, exist_ok=True)
     # Failures take a while, in which little is computed.
     report([('a failure, watched to its end', failure), ('every page, light, dark and at phone width', every_page),
-            ('a planned reboot', planned_reboot), ('what a person changes', changes), ('the keyboard alone', keyboard),
+            ('three servers, messages and the switch', small_cluster), ('two of 50 servers fail', large_cluster),
+            ('the lock that stops a countdown', countdown), ('a planned reboot', planned_reboot),
+            ('what a person changes', changes), ('the keyboard alone', keyboard),
             ('many holds', many_holds), ('times in the zone of the browser', local_times),
             ('a web page of another site', another_site)], at_once=2)

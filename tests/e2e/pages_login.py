@@ -78,7 +78,7 @@ def a_lessee():
         expect(page.locator('h1')).to_have_text('1 node is out of service.')
         equal(page.locator('nav[aria-label=Pages] a').all_inner_texts(), ['Holds', 'Nodes'], 'the navigation')
         page.goto(f'/ui/nodes/{NODE}')
-        expect(page.locator('h1')).to_contain_text('You cannot release it.')
+        expect(page.locator('#now')).to_contain_text('You cannot release it.')
         equal(page.goto('/ui/audit').status, 403, 'the audit trail')
         equal([text for text in without_status(page) if '403' not in text], [], 'complaints')
 
