@@ -60,6 +60,9 @@ pub struct Content {
     pub needs_person: bool,
     /// The members that it is about.
     pub members: Vec<String>,
+    /// The members whose recovery it sums up.
+    #[serde(default)]
+    pub recovered: Vec<String>,
     /// One short line.
     pub title: String,
     /// The text, in lines without control characters. It may quote other people and is not escaped.
@@ -74,7 +77,7 @@ impl Content {
         let is_named = self.members.iter().any(|name| name == member);
         match self.topic {
             Topic::VerdictChanged | Topic::Reminder => is_named && !has_ended,
-            Topic::RecoveryFinished => !has_ended,
+            Topic::RecoveryFinished => self.recovered.iter().any(|name| name == member) && !has_ended,
             Topic::RecoveryMissed => is_named,
             Topic::AllClear => true,
             Topic::HealthChanged
@@ -92,6 +95,7 @@ impl Content {
             severity: Severity::Info,
             needs_person: false,
             members: Vec::new(),
+            recovered: Vec::new(),
             title: one_line(title),
             lines: lines.into_iter().map(|line| one_line(&line)).collect(),
             commands: Vec::new(),

@@ -217,6 +217,8 @@ fn a_recovery_is_one_alarm_one_summary_and_the_all_clear() {
     assert_eq!(rig.topics("all"), [VerdictChanged, RecoveryFinished, AllClear]);
     assert_eq!(rig.topics("pager"), [RecoveryFinished, AllClear]);
     assert_eq!(rig.sent[0].0 - began, 2);
+    let is_about = |member| rig.contents("pager")[0].is_about_incident(member, false);
+    assert!(is_about("s3") && !is_about("s1"));
     let titles: Vec<_> = rig.contents("all").iter().map(|c| (c.title.as_str(), c.severity)).collect();
     assert_eq!(
         titles,

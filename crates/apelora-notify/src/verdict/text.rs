@@ -93,7 +93,8 @@ pub(super) fn describe(
         Some(Urgency::Urgent) => Severity::Critical,
     };
     let needs_person = status.needs_person || !standing.is_empty();
-    Content { severity, needs_person, members, commands, ..Content::new(topic, &title, lines) }
+    let recovered = newly_off.iter().map(ToString::to_string).collect();
+    Content { severity, needs_person, members, recovered, commands, ..Content::new(topic, &title, lines) }
 }
 
 /// Returns the commands that stand between backticks in `line`.

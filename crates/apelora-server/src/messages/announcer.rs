@@ -1,5 +1,7 @@
 //! Asks `apelora-notify` what to say, and stores its answer in the outbox.
 
+use std::time::Duration;
+
 use apelora_api::Status;
 use apelora_incidents::{Failure, failures};
 use apelora_notify::{
@@ -13,6 +15,8 @@ use crate::app::App;
 
 /// How long after its end an incident can still be the subject of a message.
 const AFTERMATH_SECS: u64 = 1_200;
+/// How long a message waits for the ids of its incidents.
+const LINK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Queues the messages that are due. Returns the verdict.
 pub(super) async fn announce(app: &App, link: Option<&str>) -> Result<Status, RoundError> {
@@ -59,7 +63,7 @@ pub(super) async fn announce(app: &App, link: Option<&str>) -> Result<Status, Ro
     if !announced.covers_hold_events {
         keys.clear();
     }
-    let failures = if announced.messages.is_empty() { Vec::new() } else { recent_failures(app).await? };
+    let failures = if announced.messages.is_empty() { Vec::new() } else { failures_for_links(app).await };
     let queued = |Outgoing { to, content }| {
         let at = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         let mut message =
@@ -87,10 +91,19 @@ pub(super) async fn announce(app: &App, link: Option<&str>) -> Result<Status, Ro
     Ok(status)
 }
 
+/// Like [`recent_failures`], but returns none if they cannot be read soon: a message matters more than its link.
+async fn failures_for_links(app: &App) -> Vec<(Failure, bool)> {
+    let read = tokio::time::timeout(LINK_TIMEOUT, recent_failures(app)).await;
+    read.ok().and_then(Result::ok).unwrap_or_else(|| {
+        tracing::warn!("the incidents could not be read, so these messages do not link to them");
+        Vec::new()
+    })
+}
+
 /// Returns the failures that last or have just ended, each with whether it has ended.
 async fn recent_failures(app: &App) -> Result<Vec<(Failure, bool)>, StoreError> {
     let open = app.store().open_outages().await?;
-    let ended = app.store().ended_incidents(open.now.saturating_sub(AFTERMATH_SECS)).await?;
+    let ended = app.store().ended_incidents(None, open.now.saturating_sub(AFTERMATH_SECS)).await?;
     let marked =
         |outages, has_ended| failures(outages, Vec::new()).into_iter().map(move |it| (it, has_ended));
     Ok(marked(open.tracker.open, false).chain(marked(ended, true)).collect())
