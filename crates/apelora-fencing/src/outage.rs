@@ -28,6 +28,9 @@ pub const WATCH_RESUMED: &str = "cluster.watch.resumed";
 /// The audit action of a message about an incident that a target has accepted.
 pub const DELIVERED: &str = "notify.message.delivered";
 
+/// How much earlier than the tracker sees a return the end of a proof may have written `cluster.member.returned`.
+pub const RETURN_SLACK_SECS: u64 = 30;
+
 /// A time in which a member, or only some of its instances, were down.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outage {
@@ -108,6 +111,11 @@ impl Outage {
     /// Whether the member is still away.
     pub fn is_server_away(&self) -> bool {
         self.server.as_ref().is_some_and(|server| server.until.is_none())
+    }
+
+    /// Whether the instances may have kept running, because only the member's Incus seems to be away.
+    pub fn is_in_doubt(&self) -> bool {
+        self.server.as_ref().is_some_and(|server| server.until.is_none() && !server.has_stopped)
     }
 
     /// The longest downtime of an instance in seconds. One that lasts is counted until `now`.

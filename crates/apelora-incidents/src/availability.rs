@@ -44,7 +44,8 @@ pub fn availability(input: &AvailabilityInput<'_>) -> Availability {
     let starts = PERIOD_DAYS.map(|days| (days, now.saturating_sub(u64::from(days) * DAY_SECS).max(since)));
     let mut servers: BTreeMap<_, Vec<Span>> = input.members.iter().map(|name| (*name, Vec::new())).collect();
     let mut instances: BTreeMap<_, Vec<Span>> = input.instances.iter().map(|id| (*id, Vec::new())).collect();
-    for Outage { member, server, cause, instances: downtimes, .. } in input.outages {
+    for outage in input.outages {
+        let Outage { member, server, cause, instances: downtimes, .. } = outage;
         let unplanned_from = match *cause {
             Cause::Unplanned => 0,
             Cause::Planned(_) => UnixTime::MAX,
@@ -58,7 +59,7 @@ pub fn availability(input: &AvailabilityInput<'_>) -> Availability {
         if let Some(server) = server {
             servers.entry(member.as_str()).or_default().push(span(server.from, server.until));
         }
-        for it in downtimes {
+        for it in downtimes.iter().filter(|_| !outage.is_in_doubt()) {
             instances.entry((&it.project, &it.name)).or_default().push(span(it.from, it.until()));
         }
     }

@@ -9,25 +9,28 @@ use crate::clock::parse;
 use crate::failure::Failure;
 use crate::instances::Restart;
 
-/// Returns `failure` with what `rows` say about its start, its end and its instances, unless it was followed.
+/// Returns `failure` with what `rows` say about the part of it that no leader has followed.
 pub(crate) fn complete(failure: &Failure, rows: &[AuditRow]) -> Failure {
     let mut failure = failure.clone();
-    if failure.is_followed {
+    let noticed_at = failure.outage.noticed_at;
+    let unseen = if !failure.is_followed {
+        let (before, after) = rows.split_at(rows.partition_point(|row| parse(&row.at) <= Some(noticed_at)));
+        let since_last_return = before.iter().rev().take_while(|row| !is_return(row));
+        failure.server.from =
+            since_last_return.filter_map(offline_since).next().map_or(noticed_at, |at| at.min(noticed_at));
+        failure.server.until = after.iter().find(|row| is_return(row)).and_then(|row| parse(&row.at));
+        noticed_at..UnixTime::MAX
+    } else if failure.is_seen_late {
+        failure.server.from..noticed_at
+    } else {
         return failure;
-    }
-    let proven_at = failure.outage.noticed_at;
-    let (before, after) = rows.split_at(rows.partition_point(|row| parse(&row.at) <= Some(proven_at)));
-    let since_last_return = before.iter().rev().take_while(|row| !is_return(row));
-    let server = &mut failure.server;
-    server.from =
-        since_last_return.filter_map(offline_since).next().map_or(proven_at, |at| at.min(proven_at));
-    server.until = after.iter().find(|row| is_return(row)).and_then(|row| parse(&row.at));
-    for restart in rows.iter().filter_map(Restart::of).filter(|it| it.at >= proven_at) {
+    };
+    for restart in rows.iter().filter_map(Restart::of).filter(|it| unseen.contains(&it.at)) {
         let Some(target) = restart.started_on() else { continue };
         failure.outage.instances.push(InstanceDowntime {
             project: restart.project.to_owned(),
             name: restart.name.to_owned(),
-            from: server.from,
+            from: failure.server.from,
             end: Some((restart.at, InstanceEnd::Runs(target.into()))),
         });
     }

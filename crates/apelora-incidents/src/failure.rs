@@ -18,6 +18,8 @@ const ID_TIME: &[BorrowedFormatItem<'_>] = format_description!("[year][month][da
 const AFTERMATH_SECS: u64 = 1_800;
 /// How long before a proof the first record of its failure is looked for.
 const LEAD_SECS: u64 = 3_600;
+/// A leader that has watched a failure from its start notices it at most this long after a proof.
+const NOTICE_SECS: u64 = 60;
 
 /// A stored proof that a member was off.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +39,8 @@ pub struct Failure {
     pub(crate) server: ServerDowntime,
     /// Whether the leader has followed it. Otherwise only its proof and the rows around that are known.
     pub(crate) is_followed: bool,
+    /// Whether it was proven off long before a leader began to follow it. Instances may have left by then.
+    pub(crate) is_seen_late: bool,
     /// When the member's next absence began.
     pub(crate) next_at: Option<UnixTime>,
 }
@@ -47,10 +51,13 @@ pub fn failures(outages: Vec<Outage>, mut proofs: Vec<PastProof>) -> Vec<Failure
     for outage in outages {
         let Some(server) = outage.server.clone() else { continue };
         let own = members.entry(outage.member.clone()).or_default();
-        own.push(Failure { outage, server, is_followed: true, next_at: None });
+        own.push(Failure { outage, server, is_followed: true, is_seen_late: false, next_at: None });
     }
     proofs.retain(|proof| {
-        members.get(&proof.member).is_none_or(|own| !own.iter().any(|it| it.covers(proof.at)))
+        let mut own = members.get_mut(&proof.member).into_iter().flatten();
+        let Some(failure) = own.find(|it| it.covers(proof.at)) else { return true };
+        failure.is_seen_late |= proof.at + NOTICE_SECS < failure.outage.noticed_at;
+        false
     });
     proofs.sort_by(|a, b| (&a.member, a.at).cmp(&(&b.member, b.at)));
     proofs.dedup_by(|later, first| (&later.member, later.incarnation) == (&first.member, first.incarnation));
@@ -73,6 +80,7 @@ pub fn failures(outages: Vec<Outage>, mut proofs: Vec<PastProof>) -> Vec<Failure
             outage,
             server,
             is_followed: false,
+            is_seen_late: false,
             next_at: None,
         });
     }
@@ -172,6 +180,7 @@ impl Failure {
         };
         let away_secs =
             server.until.or(is_followed.then_some(now)).map(|until| until.saturating_sub(server.from));
+        let has_all_instances = *is_followed && !self.is_seen_late;
         Incident {
             id: self.id(),
             member: outage.member.to_string(),
@@ -181,8 +190,8 @@ impl Failure {
             restarted_at: self.started(false).map(|(_, at)| iso(at)),
             returned_at: server.until.map(iso),
             away_secs,
-            instances_down: is_followed.then_some(outage.instances.len()),
-            longest_downtime_secs: outage.longest_instance_downtime(now).filter(|_| *is_followed),
+            instances_down: has_all_instances.then_some(outage.instances.len()),
+            longest_downtime_secs: outage.longest_instance_downtime(now).filter(|_| has_all_instances),
             sentence: self.sentence(away_secs, now),
         }
     }
@@ -201,6 +210,10 @@ impl Failure {
         let longest = format_downtime(self.outage.longest_instance_downtime(now).unwrap_or_default());
         let still_down = self.outage.instances.iter().filter(|instance| instance.end.is_none()).count();
         match (still_down, self.outage.instances.len()) {
+            (0, _) if self.is_seen_late => server,
+            (1.., _) if self.outage.is_in_doubt() => {
+                format!("{server} It still answers, so its instances may run.")
+            }
             (0, 0) => format!("{server} No instance went down with it."),
             (0, 1) => format!("{server} 1 instance was down for at most {longest}."),
             (0, count) => format!("{server} {count} instances were down for at most {longest}."),

@@ -97,6 +97,7 @@ fn with_downtime(
 ) -> IncidentInstance {
     let mut moved_to = restart.and_then(Restart::moved_to);
     let outcome = match downtime.end.as_ref().map(|(_, end)| end) {
+        None if failure.outage.is_in_doubt() => "It may still run.".to_owned(),
         None => "It is still down.".to_owned(),
         Some(InstanceEnd::Runs(member)) if member == failure.member() => {
             format!("It came back with {member}.")
@@ -112,7 +113,7 @@ fn with_downtime(
         project: downtime.project.clone(),
         name: downtime.name.clone(),
         moved_to: moved_to.map(str::to_owned),
-        is_down: downtime.end.is_none(),
+        is_down: downtime.end.is_none() && !failure.outage.is_in_doubt(),
         down_until: downtime.until().map(iso),
         downtime_secs: Some(downtime.until().unwrap_or(now).saturating_sub(downtime.from)),
         sentence: match restart.and_then(Restart::problem) {

@@ -54,7 +54,12 @@ pub fn detail(
         }
         .to_owned(),
     ];
-    if failure.start() != IncidentStart::FirstRecord && steps.iter().all(|step| step.target.is_none()) {
+    if failure.is_seen_late {
+        notes.push(
+            "It began before incidents were recorded, so steps and messages may be missing.".to_owned(),
+        );
+    } else if failure.start() != IncidentStart::FirstRecord && steps.iter().all(|step| step.target.is_none())
+    {
         notes.push("No target has accepted a message about it.".to_owned());
     }
     IncidentDetail {

@@ -13,8 +13,6 @@ use crate::instances::RECOVERED;
 
 /// The audit action that ends the record of a bar.
 const BAR: &str = "cluster.member.bar";
-/// The row `cluster.member.returned` is this close to the return that it is about.
-const RETURN_SLACK_SECS: u64 = 30;
 
 /// A step, before its time is put on the incident's clock.
 struct Draft {
@@ -116,7 +114,10 @@ fn row_step(failure: &Failure, row: &AuditRow) -> Option<Draft> {
             return None;
         }
         _ if is(AuditAction::Returned)
-            && failure.server.until.is_none_or(|until| at + RETURN_SLACK_SECS >= until) =>
+            && failure
+                .server
+                .until
+                .is_none_or(|until| at + apelora_fencing::outage::RETURN_SLACK_SECS >= until) =>
         {
             return None;
         }

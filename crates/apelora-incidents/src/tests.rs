@@ -153,6 +153,43 @@ fn a_failure_from_before_the_upgrade_shows_lower_limits() {
 }
 
 #[test]
+fn a_failure_that_spans_the_upgrade_has_the_instances_that_left_before() {
+    let late = Outage { noticed_at: T + DAY, instances: Vec::new(), ..outage(T, None, Cause::Unplanned) };
+    let [failure] = &failures(vec![late], vec![proof(1, T + 50)])[..] else { panic!("not one failure") };
+    let summary = failure.summary(T + 2 * DAY);
+    assert_eq!((summary.instances_down, summary.sentence.contains("instance")), (None, false));
+    let restart =
+        json!({"project": "default", "instance": "web", "step": "done", "start": true, "target": "s1"});
+    let detail =
+        detail(failure, &[own_row(T + 58, "cluster.member.recovered", &restart)], Vec::new(), T + 2 * DAY);
+    assert_eq!(detail.instances[0].downtime_secs, Some(58));
+    assert!(detail.notes[1].starts_with("It began before"), "{:?}", detail.notes);
+}
+
+#[test]
+fn the_instances_of_a_server_that_answers_are_not_called_down() {
+    let mut open = outage(T, None, Cause::Unplanned);
+    open.instances[0].end = None;
+    open.server.as_mut().unwrap().has_stopped = false;
+    let outages = [open];
+    let detail = detail(&failures(outages.to_vec(), Vec::new())[0], &[], Vec::new(), T + 40);
+    assert_eq!(
+        detail.incident.sentence,
+        "s3 has been away for 40 s. It still answers, so its instances may run."
+    );
+    assert!(!detail.instances[0].is_down);
+    let input = AvailabilityInput {
+        now: T + 40,
+        known_since: Some(T),
+        outages: &outages,
+        gaps: &[],
+        members: &[],
+        instances: &[],
+    };
+    assert_eq!(availability(&input).instances.len(), 0);
+}
+
+#[test]
 fn other_peoples_text_stays_text_in_markdown() {
     let failure = &failures(vec![outage(T, None, Cause::Unplanned)], Vec::new())[0];
     let lock = json!({"entry": {"type": "power_lock", "reason": "a|b\n# <img src=x> ![x](y) `rm`"}});

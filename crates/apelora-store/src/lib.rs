@@ -53,7 +53,7 @@ pub use leader::{
     ConfirmedOff, CreatedNode, DatabaseSite, EvidenceRow, FenceRecord, LeaderConfig, LeaderHandle,
     LeaseState, MemberDetails, MemberNode, OffConfirmation, OpenOutages, OperatorWriteError, PastState,
     ProofDetails, ProofQuery, RecordQuery, StatusRow, StoredCheck, StoredInstance, StoredRecovery,
-    TakenShutdownLock, Warning, WriteResult,
+    TakenShutdownLock, TimedSample, Warning, WriteResult,
 };
 pub use messages::{
     Announcement, AnnouncerState, AttemptResult, Claim, Delivery, QueuedMessage, StoredHoldEvent,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::cluster_view::{EvacuationStatus, ListedStatus};
 use crate::ids::MemberName;
 use crate::recovery::InstanceId;
+use crate::stored_rows::MemberColumns;
 use crate::{BootTime, Recovery, Supervisor};
 
 /// What the leader sees of the cluster at one moment.
@@ -110,7 +111,7 @@ fn member(now: BootTime, supervisor: &Supervisor, name: &MemberName) -> MemberSa
     MemberSample {
         name: name.clone(),
         liveness: liveness(now, supervisor, name),
-        is_planned: (member.is_evacuated() || member.row().is_some_and(|row| row.is_locked()))
+        is_planned: (member.is_evacuated() || member.row().is_some_and(MemberColumns::is_locked))
             && !is_confirmed,
         uptime: member.booted_at().map(|at| now.since(at)),
     }

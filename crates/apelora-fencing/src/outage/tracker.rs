@@ -125,10 +125,15 @@ impl OutageTracker {
         // A shutdown stops the instances first.
         let index = self.outage_without_absence(time, &member.name, member.is_planned);
         let outage = &mut self.open[index];
+        // Those that ran again in between go down anew, so their earlier downtime is an outage of its own.
+        let ran_again = |it: &mut InstanceDowntime| matches!(&it.end, Some((_, InstanceEnd::Runs(on))) if *on == member.name);
+        let instances: Vec<_> = outage.instances.extract_if(.., ran_again).collect();
+        let earlier = (!instances.is_empty()).then(|| Outage { instances, ..outage.clone() });
         let has_stopped = !outage.instances.is_empty();
         outage.noticed_at = time.now();
         outage.server =
             Some(ServerDowntime { from, is_estimated, until: None, is_removed: false, has_stopped });
+        self.open.extend(earlier);
         Some(index)
     }
 
@@ -137,7 +142,7 @@ impl OutageTracker {
         let found = self.open.iter().position(|outage| {
             outage.member == *member
                 && outage.server.is_none()
-                && matches!(outage.cause, Cause::Planned(_)) == is_planned
+                && matches!((outage.cause, is_planned), (Cause::Planned(_), true) | (Cause::Unplanned, false))
                 && outage.noticed_at + SHUTDOWN_SECS >= time.now()
         });
         found.unwrap_or_else(|| {

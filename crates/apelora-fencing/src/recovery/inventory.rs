@@ -104,6 +104,24 @@ impl Entry {
             stop.ran_after(ran_at).after(cx.now, (listed.state, settings), member.booted_at())
         });
     }
+
+    /// Notes since and until when the instance was seen running.
+    fn follow_run(
+        &mut self,
+        now: BootTime,
+        requested_at: BootTime,
+        member: &MemberName,
+        state: InstanceState,
+    ) {
+        let since = self.running_since.filter(|_| self.member() == Some(member));
+        self.running_since = (state == InstanceState::Running).then(|| since.unwrap_or(now));
+        match state {
+            InstanceState::Running => self.seen_running_at = Some(requested_at),
+            // The time in which its owner leaves it stopped is not part of a later downtime.
+            InstanceState::Stopped if self.stop.is_none() => self.seen_running_at = None,
+            _ => {}
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -305,10 +323,7 @@ impl Inventory {
         }
         let was_awaited = entry.unwanted_stop().is_some();
         entry.follow_stop(cx, requested_at, &listed);
-        let runs = listed.state == InstanceState::Running;
-        let since = entry.running_since.filter(|_| entry.member() == Some(&listed.member));
-        entry.running_since = runs.then(|| since.unwrap_or(now));
-        entry.seen_running_at = runs.then_some(requested_at).or(entry.seen_running_at);
+        entry.follow_run(now, requested_at, &listed.member, listed.state);
         if entry.unwanted_stop().is_some() != was_awaited {
             self.unsaved.insert(listed.member.clone());
         }
@@ -365,5 +380,22 @@ impl Inventory {
             true => self.saving.clear(),
             false => self.unsaved.extend(self.saving.iter().cloned()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_after_a_wanted_stop_does_not_count_from_the_last_run() {
+        let (ran_at, mut entry) = (BootTime::default(), Entry::default());
+        let mut see = |state| {
+            entry.follow_run(ran_at, ran_at, &"s1".into(), state);
+            entry.seen_running_at
+        };
+        let states =
+            [InstanceState::Running, InstanceState::Error, InstanceState::Stopped, InstanceState::Error];
+        assert_eq!(states.map(&mut see), [Some(ran_at), Some(ran_at), None, None]);
     }
 }

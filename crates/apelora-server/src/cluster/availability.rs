@@ -7,7 +7,7 @@ use apelora_incidents::{AvailabilityInput, YEAR_SECS};
 use apelora_store::OpenOutages;
 
 use super::extractors::{AllowedRequest, Json};
-use super::incidents::all_outages;
+use super::incidents::{all_outages, kept_since};
 use crate::app::store_error;
 use crate::error::ApiError;
 
@@ -25,9 +25,8 @@ pub(super) async fn show(call: AllowedRequest) -> Result<Json<Availability>, Api
     let year_ago = now.saturating_sub(YEAR_SECS);
     let mut gaps = store.watch_gaps(year_ago).await.map_err(store_error)?;
     gaps.extend(tracker.present_gap(now));
-    let kept_since = call.app.audit_retention().map_or(0, |age| now.saturating_sub(age.as_secs()));
-    let known_since = tracker.watched.map(|(first, _)| first.max(kept_since));
-    let outages = all_outages(&call.app, tracker.open, year_ago).await?;
+    let known_since = tracker.watched.map(|(first, _)| first.max(kept_since(&call.app, now)));
+    let outages = all_outages(&call.app, tracker.open, None, year_ago).await?;
     let snapshot = call.app.snapshot().await?;
     let listed = snapshot.report().into_iter().flat_map(|report| &report.members);
     let is_member =

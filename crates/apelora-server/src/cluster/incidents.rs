@@ -81,16 +81,22 @@ pub(super) async fn show(
 pub(super) async fn all_outages(
     app: &App,
     mut open: Vec<Outage>,
+    member: Option<&MemberName>,
     since: UnixTime,
 ) -> Result<Vec<Outage>, ApiError> {
-    let mut ended = app.store().ended_incidents(since).await.map_err(store_error)?;
-    ended.extend(app.store().ended_downtimes(since).await.map_err(store_error)?);
+    let mut ended = app.store().ended_incidents(member, since).await.map_err(store_error)?;
+    ended.extend(app.store().ended_downtimes(member, since).await.map_err(store_error)?);
     let is_same = |a: &Outage, b: &Outage| {
         (a.noticed_at, &a.member, a.server.is_some()) == (b.noticed_at, &b.member, b.server.is_some())
     };
     open.retain(|outage| !ended.iter().any(|other| is_same(outage, other)));
     ended.extend(open);
     Ok(ended)
+}
+
+/// Returns the time before which audit rows may have been deleted.
+pub(super) fn kept_since(app: &App, now: UnixTime) -> UnixTime {
+    app.audit_retention().map_or(0, |age| now.saturating_sub(age.as_secs()))
 }
 
 /// Returns the database's time, and the failures of `member` or of all members, newest first.
@@ -102,7 +108,7 @@ async fn read_failures(
     let OpenOutages { now, tracker } = app.store().open_outages().await.map_err(store_error)?;
     let (mut outages, mut proofs) = (tracker.open, Vec::new());
     if !only_open {
-        outages = all_outages(app, outages, 0).await?;
+        outages = all_outages(app, outages, member, 0).await?;
         let query = ProofQuery { member: member.cloned(), before: None, limit: u32::MAX };
         let stored = app.store().proofs(&query).await.map_err(store_error)?.into_iter();
         proofs.extend(stored.map(|it| PastProof {
@@ -110,6 +116,8 @@ async fn read_failures(
             incarnation: it.incarnation,
             at: unix_time(it.at),
         }));
+        // Proofs outlive the audit rows that tell their story.
+        proofs.retain(|proof| proof.at >= kept_since(app, now));
     }
     outages.retain(|outage| member.is_none_or(|member| outage.member == *member));
     Ok((now, failures(outages, proofs)))

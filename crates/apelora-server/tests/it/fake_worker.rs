@@ -139,7 +139,13 @@ impl FakeWorker {
     }
 
     pub(crate) async fn publish_with_sample(&self, report: &StatusDocument, sample: &Sample) {
-        self.leader.publish_with_sample(&serde_json::to_string(report).unwrap(), Some(sample)).await.unwrap();
+        self.leader
+            .publish_with_sample(
+                &serde_json::to_string(report).unwrap(),
+                Some((sample, tokio::time::Instant::now())),
+            )
+            .await
+            .unwrap();
     }
 
     pub(crate) async fn publish_text(&self, text: &str) {

@@ -49,7 +49,6 @@ use std::time::Duration;
 
 use apelora_fencing::Limits;
 use apelora_fencing::ids::{Epoch, HolderId, MemberName};
-use apelora_fencing::outage::Sample;
 use apelora_fencing::proof::{PermitRequest, SendPermit};
 use apelora_fencing::recovery::RecoveryRow;
 use apelora_fencing::restart_plan::Instance;
@@ -66,7 +65,7 @@ pub use config::LeaderConfig;
 pub use member_node::MemberNode;
 pub use node_creation::CreatedNode;
 pub use operator_writes::{ConfirmedOff, OffConfirmation, OperatorWriteError};
-pub use outages::OpenOutages;
+pub use outages::{OpenOutages, TimedSample};
 pub use row_types::{
     EvidenceRow, FenceRecord, LeaseState, MemberDetails, PastState, ProofDetails, ProofQuery, RecordQuery,
     StatusRow, StoredCheck, StoredInstance, StoredRecovery, Warning, WriteResult,
@@ -246,7 +245,7 @@ impl LeaderHandle {
     pub fn publish_with_sample<'a>(
         &'a self,
         status: &'a str,
-        sample: Option<&'a Sample>,
+        sample: Option<TimedSample<'a>>,
     ) -> BoxFuture<'a, Result<Vec<Warning>, CommitError>> {
         Box::pin(async move {
             let write = publish::PublishStatus { document: status, sample, identity: &self.identity };

@@ -2,8 +2,8 @@
 
 use apelora_fencing::ids::MemberName;
 use apelora_fencing::outage::{
-    self, Cause, DOWNTIME_ENDED, Gap, INCIDENT_ENDED, Outage, OutageEvent, OutageTracker, Sample, UnixTime,
-    WATCH_RESUMED,
+    self, Cause, DOWNTIME_ENDED, Gap, INCIDENT_ENDED, Outage, OutageEvent, OutageTracker, RETURN_SLACK_SECS,
+    Sample, UnixTime, WATCH_RESUMED,
 };
 use apelora_fencing::time::format_downtime;
 use apelora_fencing::write::AuditAction;
@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use sea_query::{Expr, ExprTrait, Query};
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::audit_rows::{AuditDetails, LeaderIdentity, time_json};
 use super::status_tables::STATUS;
@@ -19,8 +20,8 @@ use crate::engine::{Conn, DbError, DbTime, clock};
 use crate::table::{audit, change_feed};
 use crate::{AuditQuery, CellKind, Direction, Store, StoreError};
 
-/// The end of a proof has its own row `cluster.member.returned`. This is how much earlier it may have been written.
-const RETURN_SLACK_SECS: u64 = 30;
+/// A sample, and when it was taken. It may have waited for the database since then.
+pub type TimedSample<'a> = (&'a Sample, Instant);
 
 /// The outages that have not ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,30 +43,40 @@ impl Store {
     }
 
     /// Reads the outages after failures that have ended at `since` or later.
-    pub fn ended_incidents(&self, since: UnixTime) -> BoxFuture<'_, Result<Vec<Outage>, StoreError>> {
-        Box::pin(self.evidence_since(INCIDENT_ENDED, since))
+    pub fn ended_incidents<'a>(
+        &'a self,
+        member: Option<&'a MemberName>,
+        since: UnixTime,
+    ) -> BoxFuture<'a, Result<Vec<Outage>, StoreError>> {
+        Box::pin(self.evidence_since(INCIDENT_ENDED, member, since))
     }
 
     /// Reads the other outages that have ended at `since` or later.
-    pub fn ended_downtimes(&self, since: UnixTime) -> BoxFuture<'_, Result<Vec<Outage>, StoreError>> {
-        Box::pin(self.evidence_since(DOWNTIME_ENDED, since))
+    pub fn ended_downtimes<'a>(
+        &'a self,
+        member: Option<&'a MemberName>,
+        since: UnixTime,
+    ) -> BoxFuture<'a, Result<Vec<Outage>, StoreError>> {
+        Box::pin(self.evidence_since(DOWNTIME_ENDED, member, since))
     }
 
     /// Reads the times without a watching leader that have ended at `since` or later.
     pub fn watch_gaps(&self, since: UnixTime) -> BoxFuture<'_, Result<Vec<Gap>, StoreError>> {
-        Box::pin(self.evidence_since(WATCH_RESUMED, since))
+        Box::pin(self.evidence_since(WATCH_RESUMED, None, since))
     }
 
     /// Reads the evidence of the audit rows of one action. Rows that only a newer version can read are left out.
     async fn evidence_since<T: DeserializeOwned>(
         &self,
         action: &str,
+        member: Option<&MemberName>,
         since: UnixTime,
     ) -> Result<Vec<T>, StoreError> {
         let mut conn = self.list_reader().await?;
         let query = AuditQuery { action: Some(action.to_owned()), ..AuditQuery::default() };
         let mut select = audit::select_candidates(conn.engine(), &query);
         select.column("evidence").and_where(audit::unindexed(Expr::col("at").gte(db_time(since).utc())));
+        select.and_where_option(member.map(|name| conn.engine().secondary_filter("member", name.as_str())));
         let rows = conn.fetch_rows(audit::TABLE, &select, &[CellKind::Json]).await?;
         Ok(rows.filter_map(|mut row| serde_json::from_str(&row.opt_text()?).ok()).collect())
     }
@@ -88,11 +99,12 @@ pub(super) async fn advance(
     tx: &mut LeaderTx<'_>,
     ids: &mut IdGenerator,
     identity: &LeaderIdentity,
-    sample: &Sample,
+    (sample, taken_at): TimedSample<'_>,
 ) -> Result<(), DbError> {
     let now = tx.now();
+    let sampled_at = now.as_duration().saturating_sub(taken_at.elapsed());
     let mut tracker = read_tracker(tx.conn()).await?;
-    let events = tracker.advance(now.as_duration(), sample);
+    let events = tracker.advance(sampled_at, sample);
     update(tx.conn(), STATUS, ("id", 1.into()), [("outages", json!(tracker).to_string().into())]).await?;
     let mut rows = Vec::new();
     for event in events {

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use apelora_fencing::ids::MemberName;
-use apelora_fencing::outage::Sample;
 use apelora_fencing::write::CommitError;
 use tokio::time::Instant;
 
@@ -24,7 +23,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Returns the members whose `fault` entry still has to be asserted or released.
 pub(super) struct PublishStatus<'a> {
     pub(super) document: &'a str,
-    pub(super) sample: Option<&'a Sample>,
+    pub(super) sample: Option<outages::TimedSample<'a>>,
     pub(super) identity: &'a LeaderIdentity,
 }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::condition::PowerLock;
-use apelora_fencing::outage::Sample;
 use apelora_fencing::proof::{PermitRequest, SendPermit};
 use apelora_fencing::recovery::{RecoveryRow, StoredRestart};
 use apelora_fencing::restart_plan::Instance;
@@ -75,7 +74,11 @@ pub(crate) trait LeaderLease: Send + Sync {
     /// Renews the lease and returns its new deadline.
     fn renew(&self) -> BoxFuture<'_, Result<BootTime, CommitError>>;
     /// Publishes the status document, and follows the outages in `sample`.
-    fn publish<'a>(&'a self, status: &'a str, sample: Option<&'a Sample>) -> WriteFuture<'a>;
+    fn publish<'a>(
+        &'a self,
+        status: &'a str,
+        sample: Option<apelora_store::TimedSample<'a>>,
+    ) -> WriteFuture<'a>;
     /// Replaces the stored instances of each of `members`.
     fn save_inventory<'a>(&'a self, members: &'a BTreeMap<MemberName, Vec<Instance>>) -> WriteFuture<'a>;
     /// Stores the progress of a restart.
@@ -222,7 +225,11 @@ impl LeaderLease for LeaderHandle {
         Self::renew(self).boxed()
     }
 
-    fn publish<'a>(&'a self, status: &'a str, sample: Option<&'a Sample>) -> WriteFuture<'a> {
+    fn publish<'a>(
+        &'a self,
+        status: &'a str,
+        sample: Option<apelora_store::TimedSample<'a>>,
+    ) -> WriteFuture<'a> {
         async move { self.publish_with_sample(status, sample).await.map(log_warnings) }.boxed()
     }
 

@@ -10,6 +10,7 @@ use apelora_fencing::outage::Sample;
 use apelora_fencing::status::StatusDocument;
 use apelora_fencing::write::CommitError;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tracing::{error, warn};
 
 use super::database::timed_write;
@@ -24,6 +25,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 struct Publication {
     document: String,
     sample: Option<Sample>,
+    taken_at: Instant,
 }
 
 /// The leader loop's handle to the task that stores the status document.
@@ -68,7 +70,11 @@ impl StatusPublisher {
         }
         match serde_json::to_string(status) {
             Ok(document) => {
-                self.newest.send_replace(Some(Arc::new(Publication { document, sample: sample() })));
+                self.newest.send_replace(Some(Arc::new(Publication {
+                    document,
+                    sample: sample(),
+                    taken_at: Instant::now(),
+                })));
                 self.last = Some((now, change_key));
             }
             Err(failure) => error!(%failure, "the status document could not be encoded"),
@@ -79,7 +85,8 @@ impl StatusPublisher {
 async fn write_documents(term: LeaderTerm, mut documents: watch::Receiver<Option<Arc<Publication>>>) {
     while documents.changed().await.is_ok() {
         let Some(next) = documents.borrow_and_update().clone() else { continue };
-        match timed_write(term.lease.publish(&next.document, next.sample.as_ref())).await {
+        let sample = next.sample.as_ref().map(|sample| (sample, next.taken_at));
+        match timed_write(term.lease.publish(&next.document, sample)).await {
             Ok(()) => {}
             Err(CommitError::Deposed) => return term.leader_loop.send(LoopMessage::LeaseLost),
             Err(failure) => warn!(?failure, "the status document could not be published"),

@@ -196,3 +196,29 @@ fn a_clock_that_is_set_back_gives_no_negative_time() {
     assert_eq!(outage.server.as_ref().unwrap().until, Some(1_100));
     assert_eq!(outage.longest_instance_downtime(0), Some(0));
 }
+
+#[test]
+fn an_instance_that_had_recovered_from_an_error_goes_down_with_its_server() {
+    let mut cluster = Cluster::new();
+    let error = RunState::Interrupted(Some(secs(5)));
+    let id = InstanceId::new("shop", "db");
+    cluster.sample.instances.push(InstanceSample { id, member: "s1".into(), state: error });
+    cluster.at(1_010, UP, error);
+    cluster.at(1_050, UP, RUNS);
+    cluster.at(1_200, silent(20), RunState::Unseen);
+    assert_eq!(web(cluster.ended()[0]), (1_005, Some((1_050, InstanceEnd::Runs("s1".into())))));
+    let starts: Vec<_> = cluster.tracker.open[0].instances.iter().map(|it| (&*it.name, it.from)).collect();
+    assert_eq!(starts, [("db", 1_005), ("web", 1_180)]);
+}
+
+#[test]
+fn a_crash_after_planned_work_is_an_incident_of_its_own() {
+    let mut cluster = Cluster::new();
+    let failed_start = RunState::Interrupted(Some(secs(5)));
+    cluster.sample.members[0].is_planned = true;
+    cluster.at(1_010, UP, failed_start);
+    cluster.sample.members[0].is_planned = false;
+    cluster.at(1_450, silent(20), RunState::Unseen);
+    let causes: Vec<_> = cluster.tracker.open.iter().map(|it| (it.cause, it.is_incident())).collect();
+    assert_eq!(causes, [(Cause::Overrun(1_310), false), (Cause::Unplanned, true)]);
+}

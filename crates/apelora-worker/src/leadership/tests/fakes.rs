@@ -294,11 +294,7 @@ impl LeaderLease for FakeLease {
         .boxed()
     }
 
-    fn publish<'a>(
-        &'a self,
-        status: &'a str,
-        _: Option<&'a apelora_fencing::outage::Sample>,
-    ) -> WriteFuture<'a> {
+    fn publish<'a>(&'a self, status: &'a str, _: Option<apelora_store::TimedSample<'a>>) -> WriteFuture<'a> {
         async move {
             self.database.answer_write().await?;
             self.database.statuses.lock().unwrap().push(status.to_owned());
