@@ -56,7 +56,7 @@ def small_cluster():
         looks_good(page, SHOTS / "settings-forms", full=False)
 
         site.ask("cut s003")
-        link = re.search(rf"{PUBLIC}(/ui/incidents/\S+-s003)", webhook.wait_for("/ui/incidents/").json["text"])[1]
+        link = re.search(rf"{PUBLIC}(/ui/incidents/\S+-s003)", webhook.wait_for("silent").json["text"])[1]
         page.get_by_text("Enable protection…").click()
         page.get_by_label("Why?").fill("s003 has failed")
         page.get_by_role("button", name="Enable protection").click()

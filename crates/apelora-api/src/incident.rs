@@ -14,6 +14,9 @@ pub struct Incidents {
     /// The URL of the next page, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+    /// Since when no leader has seen the cluster, so that incidents may be missing. Absent while one does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_watched_since: Option<String>,
 }
 
 /// One failure of a server, from its last answer to its return. All times are on the database's clock.

@@ -11,7 +11,7 @@ mod tracker;
 use serde::{Deserialize, Serialize};
 
 pub use self::sample::{InstanceSample, LastAnswer, Liveness, MemberSample, RunState, Sample};
-pub use self::tracker::{Gap, OutageEvent, OutageTracker};
+pub use self::tracker::{Doubt, Gap, OutageEvent, OutageTracker};
 use crate::ids::MemberName;
 
 /// A time on the database's clock, in seconds since 1970.

@@ -17,7 +17,8 @@ pub fn unix_time(at: PrimitiveDateTime) -> UnixTime {
     u64::try_from(at.assume_utc().unix_timestamp()).unwrap_or_default()
 }
 
-pub(crate) fn iso(at: UnixTime) -> String {
+/// Formats a time as the API does.
+pub fn iso(at: UnixTime) -> String {
     format_iso(utc(at))
 }
 

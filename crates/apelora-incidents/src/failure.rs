@@ -99,7 +99,8 @@ pub fn failures(outages: Vec<Outage>, mut proofs: Vec<PastProof>) -> Vec<Failure
     all
 }
 
-fn id(noticed_at: UnixTime, member: &str) -> String {
+/// Returns the id of the incident of `member` that was noticed at that time.
+pub fn id(noticed_at: UnixTime, member: &str) -> String {
     format!("{}-{member}", utc(noticed_at).format(ID_TIME).unwrap_or_default())
 }
 

@@ -18,8 +18,8 @@ use apelora_api::{AuditRow, FenceRecord, IncidentDetail, IncidentStart};
 use apelora_fencing::outage::UnixTime;
 
 pub use availability::{AvailabilityInput, YEAR_SECS, availability};
-pub use clock::{format_offset, unix_time, utc};
-pub use failure::{Failure, PastProof, failures, id_in, parse_id};
+pub use clock::{format_offset, iso, unix_time, utc};
+pub use failure::{Failure, PastProof, failures, id, id_in, parse_id};
 pub use markdown::{limit_word, markdown};
 pub use steps::is_refusal_during_boot;
 

@@ -31,6 +31,13 @@ fn draft(at: UnixTime, kind: &str, sentence: String) -> Draft {
 pub(crate) fn steps(failure: &Failure, rows: &[AuditRow], records: &[FenceRecord]) -> Vec<IncidentStep> {
     // Within one second, the order of this list counts.
     let mut drafts = vec![first_step(failure)];
+    if failure.is_followed && !failure.is_seen_late {
+        drafts.push(draft(
+            failure.outage.noticed_at,
+            SILENT,
+            format!("Apelora finds {} silent.", failure.member()),
+        ));
+    }
     drafts.extend(records.iter().filter(|record| record.permit_at.is_some()).flat_map(record_steps));
     drafts.extend(rows.iter().filter_map(|row| row_step(failure, row)));
     drafts.extend(last_steps(failure));
@@ -105,8 +112,14 @@ fn row_step(failure: &Failure, row: &AuditRow) -> Option<Draft> {
             row.summary.clone()
         }
         _ if failure.ended_at().is_some_and(|end| at > end) => return None,
-        DELIVERED | INCIDENT_ENDED | DOWNTIME_ENDED => return None,
-        SILENT => format!("Apelora finds {} silent.", failure.member()),
+        DELIVERED | INCIDENT_ENDED | DOWNTIME_ENDED | SILENT => return None,
+        _ if is_success && is(AuditAction::ConfirmedOff) => {
+            format!(
+                "A person confirms that {} is off: {}",
+                failure.member(),
+                field("reason").unwrap_or_default()
+            )
+        }
         RECOVERED if row.outcome != RecordOutcome::Failed => return None,
         _ if is_success
             && (is(AuditAction::PowerOff) || is(AuditAction::BmcChecked) || row.action == BAR) =>
@@ -156,9 +169,11 @@ fn last_steps(failure: &Failure) -> Vec<Draft> {
         })
     };
     let overrun = match failure.outage.cause {
-        Cause::Overrun(at) => {
-            Some(draft(at, SILENT, format!("Planned work has ended, and {member} is still away.")))
-        }
+        Cause::Overrun(at) => Some(draft(
+            at,
+            SILENT,
+            format!("{member} is still away, and that no longer counts as planned work."),
+        )),
         Cause::Unplanned | Cause::Planned(_) => None,
     };
     let end = if failure.server.is_removed { "is removed from the cluster" } else { "is back" };

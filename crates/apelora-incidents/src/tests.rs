@@ -34,7 +34,7 @@ fn proof(incarnation: u64, at: u64) -> PastProof {
 fn row(at: u64, user: &str, action: &str, outcome: &str, evidence: &Value) -> AuditRow {
     let member = (!action.starts_with("maintenance")).then_some("s3");
     let row = json!({
-        "seq": at, "uuid": "", "at": clock::iso(at), "user": user, "project": "", "scope": "system", "action": action,
+        "seq": at, "uuid": "", "at": iso(at), "user": user, "project": "", "scope": "system", "action": action,
         "outcome": outcome, "member": member, "summary": format!("{action}."), "evidence": evidence,
     });
     serde_json::from_value(row).unwrap()
@@ -123,7 +123,7 @@ fn a_failure_from_before_the_upgrade_shows_lower_limits() {
         own_row(
             T,
             "cluster.member.power_off",
-            &json!({"guards": {"offline_s": 30.2}, "times": {"intent_at": clock::iso(T - 2)}}),
+            &json!({"guards": {"offline_s": 30.2}, "times": {"intent_at": iso(T - 2)}}),
         ),
         own_row(T + 8, "cluster.member.recovered", &restart("web", "done")),
         row(T + 8, "system:worker", "cluster.member.recovered", "refused", &restart("gpu", "stays")),

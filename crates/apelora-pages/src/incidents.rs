@@ -70,6 +70,8 @@ fn headline(page: &Incidents, filter: &IncidentFilter) -> Headline {
     let of = if filter.member.is_empty() { String::new() } else { format!(" of {}", filter.member) };
     match page.incidents.iter().filter(|incident| state(incident).0 == Tone::Wrong).count() {
         _ if !filter.marker.is_empty() => Headline::new(Tone::Fine, format!("Older incidents{of}")),
+        0 if page.not_watched_since.is_some() => Headline::new(Tone::Wrong, "The cluster is not watched.")
+            .with_detail("An incident may be going on. The Servers page says what is wrong."),
         _ if page.incidents.is_empty() => Headline::new(Tone::Fine, format!("No incident{of} is recorded."))
             .with_detail("An incident begins when a server stops answering outside planned work."),
         0 => Headline::new(Tone::Fine, format!("No incident{of} is going on.")),

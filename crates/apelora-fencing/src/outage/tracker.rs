@@ -28,6 +28,18 @@ pub struct OutageTracker {
     pub watched: Option<(UnixTime, UnixTime)>,
     /// The outages that have not ended, oldest first.
     pub open: Vec<Outage>,
+    /// The members whose absence the next passes will confirm or refute. The verdict already calls them silent.
+    #[serde(default)]
+    pub doubts: BTreeMap<MemberName, Doubt>,
+}
+
+/// The first sample in which a member may be away. If it is, its outage is noticed then.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Doubt {
+    /// The time of that sample.
+    pub since: UnixTime,
+    /// Whether the member was in planned work.
+    pub is_planned: bool,
 }
 
 /// A time in which no leader saw the cluster.
@@ -88,6 +100,7 @@ impl OutageTracker {
 
         let silent: Vec<_> =
             sample.members.iter().filter_map(|member| self.begin_absence(time, previous, member)).collect();
+        self.follow_doubts(time, sample);
         self.begin_downtimes(time, previous, sample, &members);
         events.extend(silent.into_iter().map(|index| OutageEvent::Silent(self.open[index].clone())));
 
@@ -106,6 +119,20 @@ impl OutageTracker {
         events
     }
 
+    fn is_away(&self, member: &MemberName) -> bool {
+        self.open.iter().any(|outage| outage.member == *member && outage.is_server_away())
+    }
+
+    fn follow_doubts(&mut self, time: SampleTime, sample: &Sample) {
+        let doubted =
+            sample.members.iter().filter(|it| it.liveness == Liveness::Doubtful && !self.is_away(&it.name));
+        let doubt = |member: &MemberSample| {
+            let new = Doubt { since: time.now(), is_planned: member.is_planned };
+            (member.name.clone(), self.doubts.get(&member.name).copied().unwrap_or(new))
+        };
+        self.doubts = doubted.map(doubt).collect();
+    }
+
     /// Begins the downtime of a member that has just gone away. Returns the index of its outage.
     fn begin_absence(
         &mut self,
@@ -114,7 +141,7 @@ impl OutageTracker {
         member: &MemberSample,
     ) -> Option<usize> {
         let Liveness::Away { last_answer, .. } = member.liveness else { return None };
-        if self.open.iter().any(|outage| outage.member == member.name && outage.is_server_away()) {
+        if self.is_away(&member.name) {
             return None;
         }
         let (from, is_estimated) = match last_answer {
@@ -122,15 +149,18 @@ impl OutageTracker {
             LastAnswer::Estimate(age) => (time.start(age), true),
             LastAnswer::Unknown => (previous.saturating_sub(OFFLINE_THRESHOLD_SECS), true),
         };
+        // A doubt from before the last answer was about something else.
+        let doubt = self.doubts.get(&member.name).copied().filter(|doubt| doubt.since >= from);
+        let is_planned = member.is_planned && doubt.is_none_or(|doubt| doubt.is_planned);
         // A shutdown stops the instances first.
-        let index = self.outage_without_absence(time, &member.name, member.is_planned);
+        let index = self.outage_without_absence(time, &member.name, is_planned);
         let outage = &mut self.open[index];
         // Those that ran again in between go down anew, so their earlier downtime is an outage of its own.
         let ran_again = |it: &mut InstanceDowntime| matches!(&it.end, Some((_, InstanceEnd::Runs(on))) if *on == member.name);
         let instances: Vec<_> = outage.instances.extract_if(.., ran_again).collect();
         let earlier = (!instances.is_empty()).then(|| Outage { instances, ..outage.clone() });
         let has_stopped = !outage.instances.is_empty();
-        outage.noticed_at = time.now();
+        outage.noticed_at = doubt.map_or(time.now(), |doubt| doubt.since);
         outage.server =
             Some(ServerDowntime { from, is_estimated, until: None, is_removed: false, has_stopped });
         self.open.extend(earlier);

@@ -6,7 +6,7 @@ use std::ops::Range;
 use apelora_api::{AuditRow, FenceRecord, IncidentDetail, Incidents};
 use apelora_fencing::MemberName;
 use apelora_fencing::outage::{Outage, UnixTime, WATCH_RESUMED};
-use apelora_incidents::{Failure, PastProof, failures, parse_id, unix_time, utc};
+use apelora_incidents::{Failure, PastProof, failures, iso, parse_id, unix_time, utc};
 use apelora_store::{AuditQuery, OpenOutages, ProofQuery, RecordQuery};
 use axum::extract::Path;
 
@@ -45,13 +45,15 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Json<Incidents>, ApiErr
         || ApiError::bad_request("The marker must be the id of an incident, such as 20270115-032104-s3");
     let marker = args.text("marker")?.map(|id| parse_id(id).ok_or_else(bad_marker)).transpose()?;
     let limit = args.limit(PAGE_MAX)? as usize;
-    let (now, mut all) =
-        read_failures(&call.app, member.as_ref(), args.bool("open")?.unwrap_or(false)).await?;
+    let only_open = args.bool("open")?.unwrap_or(false);
+    let open = call.app.store().open_outages().await.map_err(store_error)?;
+    let (now, not_watched_since) = (open.now, open.tracker.present_gap(open.now).map(|gap| iso(gap.from)));
+    let mut all = read_failures(&call.app, open, member.as_ref(), only_open).await?;
     all.retain(|failure| marker.is_none_or(|marker| failure.key() < marker));
     let incidents: Vec<_> = all.iter().take(limit).map(|failure| failure.summary(now)).collect();
     let last = incidents.last().filter(|_| all.len() > limit);
     let next = last.map(|last| args.next_page_url(&call.base, INCIDENTS, &last.id));
-    Ok(Json(Incidents { incidents, next }))
+    Ok(Json(Incidents { incidents, next, not_watched_since }))
 }
 
 /// Shows an incident: its steps, the downtime of each instance, and the evidence.
@@ -66,10 +68,15 @@ pub(super) async fn show(
     Path(id): Path<String>,
 ) -> Result<Json<IncidentDetail>, ApiError> {
     call.request.query().deny_unknown(&[])?;
-    let not_found = || ApiError::not_found("No incident has this id. `apelora incident list` shows the ids");
+    let not_found = || {
+        ApiError::not_found(
+            "No incident has this id. A server that answers again within seconds leaves none. `apelora incident list` shows the ids",
+        )
+    };
     let key = parse_id(&id).ok_or_else(not_found)?;
     let member = member_name(key.1).map_err(|_| not_found())?;
-    let (now, all) = read_failures(&call.app, Some(&member), false).await?;
+    let open = call.app.store().open_outages().await.map_err(store_error)?;
+    let (now, all) = (open.now, read_failures(&call.app, open, Some(&member), false).await?);
     let failure = all.iter().find(|failure| failure.key() == key).ok_or_else(not_found)?;
     let window = failure.window(now);
     let rows = audit_rows(&call.app, &member, &window).await?;
@@ -99,13 +106,13 @@ pub(super) fn kept_since(app: &App, now: UnixTime) -> UnixTime {
     app.audit_retention().map_or(0, |age| now.saturating_sub(age.as_secs()))
 }
 
-/// Returns the database's time, and the failures of `member` or of all members, newest first.
+/// Returns the failures of `member` or of all members, newest first.
 async fn read_failures(
     app: &App,
+    OpenOutages { now, tracker }: OpenOutages,
     member: Option<&MemberName>,
     only_open: bool,
-) -> Result<(UnixTime, Vec<Failure>), ApiError> {
-    let OpenOutages { now, tracker } = app.store().open_outages().await.map_err(store_error)?;
+) -> Result<Vec<Failure>, ApiError> {
     let (mut outages, mut proofs) = (tracker.open, Vec::new());
     if !only_open {
         outages = all_outages(app, outages, member, 0).await?;
@@ -120,7 +127,7 @@ async fn read_failures(
         proofs.retain(|proof| proof.at >= kept_since(app, now));
     }
     outages.retain(|outage| member.is_none_or(|member| outage.member == *member));
-    Ok((now, failures(outages, proofs)))
+    Ok(failures(outages, proofs))
 }
 
 /// Reads the audit rows in `window` about the member, its nodes and the whole cluster, oldest first.

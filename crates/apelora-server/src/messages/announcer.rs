@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use apelora_api::Status;
-use apelora_incidents::{Failure, failures};
+use apelora_incidents::failures;
 use apelora_notify::{
     HOLD_BATCH, Input, Listener, Memory, Message, Outgoing, PROOF_BATCH, Proof, RunningWindow, WINDOW_WARNING,
 };
 use apelora_pages::Section;
-use apelora_store::{Announcement, AnnouncerState, EntryWithNode, ProofQuery, QueuedMessage, StoreError};
+use apelora_store::{
+    Announcement, AnnouncerState, EntryWithNode, OpenOutages, ProofQuery, QueuedMessage, StoreError,
+};
 
 use super::{RoundError, is_heartbeat, message_id};
 use crate::app::App;
@@ -17,6 +19,15 @@ use crate::app::App;
 const AFTERMATH_SECS: u64 = 1_200;
 /// How long a message waits for the ids of its incidents.
 const LINK_TIMEOUT: Duration = Duration::from_secs(2);
+/// A doubt that lasts longer is not the start of a failure.
+const DOUBT_SECS: u64 = 60;
+
+/// An incident that a message can be about.
+struct RecentIncident {
+    id: String,
+    member: String,
+    has_ended: bool,
+}
 
 /// Queues the messages that are due. Returns the verdict.
 pub(super) async fn announce(app: &App, link: Option<&str>) -> Result<Status, RoundError> {
@@ -63,15 +74,14 @@ pub(super) async fn announce(app: &App, link: Option<&str>) -> Result<Status, Ro
     if !announced.covers_hold_events {
         keys.clear();
     }
-    let failures = if announced.messages.is_empty() { Vec::new() } else { failures_for_links(app).await };
+    let incidents = if announced.messages.is_empty() { Vec::new() } else { incidents_for_links(app).await };
     let queued = |Outgoing { to, content }| {
         let at = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         let mut message =
             Message { link: link.map(str::to_owned), ..Message::new(message_id(app), at, content) };
-        let concerned = failures
-            .iter()
-            .filter(|(it, has_ended)| message.content.is_about_incident(it.member().as_str(), *has_ended));
-        message.incidents = concerned.map(|(failure, _)| failure.id()).collect();
+        let concerned =
+            incidents.iter().filter(|it| message.content.is_about_incident(&it.member, it.has_ended));
+        message.incidents = concerned.map(|it| it.id.clone()).collect();
         message.incident_link = link.and_then(|link| incident_link(link, &message.incidents));
         QueuedMessage {
             targets: targets
@@ -91,22 +101,33 @@ pub(super) async fn announce(app: &App, link: Option<&str>) -> Result<Status, Ro
     Ok(status)
 }
 
-/// Like [`recent_failures`], but returns none if they cannot be read soon: a message matters more than its link.
-async fn failures_for_links(app: &App) -> Vec<(Failure, bool)> {
-    let read = tokio::time::timeout(LINK_TIMEOUT, recent_failures(app)).await;
+/// Like [`recent_incidents`], but returns none if they cannot be read soon: a message matters more than its link.
+async fn incidents_for_links(app: &App) -> Vec<RecentIncident> {
+    let read = tokio::time::timeout(LINK_TIMEOUT, recent_incidents(app)).await;
     read.ok().and_then(Result::ok).unwrap_or_else(|| {
         tracing::warn!("the incidents could not be read, so these messages do not link to them");
         Vec::new()
     })
 }
 
-/// Returns the failures that last or have just ended, each with whether it has ended.
-async fn recent_failures(app: &App) -> Result<Vec<(Failure, bool)>, StoreError> {
-    let open = app.store().open_outages().await?;
-    let ended = app.store().ended_incidents(None, open.now.saturating_sub(AFTERMATH_SECS)).await?;
-    let marked =
-        |outages, has_ended| failures(outages, Vec::new()).into_iter().map(move |it| (it, has_ended));
-    Ok(marked(open.tracker.open, false).chain(marked(ended, true)).collect())
+/// Returns the incidents that are beginning, last or have just ended.
+async fn recent_incidents(app: &App) -> Result<Vec<RecentIncident>, StoreError> {
+    let OpenOutages { now, tracker } = app.store().open_outages().await?;
+    let ended = app.store().ended_incidents(None, now.saturating_sub(AFTERMATH_SECS)).await?;
+    let recent = |(noticed_at, member): (u64, &str), has_ended| RecentIncident {
+        id: apelora_incidents::id(noticed_at, member),
+        member: member.to_owned(),
+        has_ended,
+    };
+    // The first alarm goes out a pass before its incident begins.
+    let doubts =
+        tracker.doubts.iter().filter(|(_, doubt)| !doubt.is_planned && doubt.since + DOUBT_SECS >= now);
+    let mut all: Vec<_> =
+        doubts.map(|(member, doubt)| recent((doubt.since, member.as_str()), false)).collect();
+    for (outages, has_ended) in [(tracker.open, false), (ended, true)] {
+        all.extend(failures(outages, Vec::new()).iter().map(|failure| recent(failure.key(), has_ended)));
+    }
+    Ok(all)
 }
 
 /// Returns the address of the incident's page, or that of the list if there are several. `pages` ends with `/ui/`.

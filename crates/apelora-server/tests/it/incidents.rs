@@ -129,6 +129,7 @@ async fn the_end_of_a_proof_and_the_return_are_one_row() {
     let confirmed =
         steps.as_array().unwrap().iter().find(|step| step["kind"] == "cluster.member.confirmed_off");
     assert_eq!(confirmed.unwrap()["actor"], "anonymous");
+    assert_eq!(confirmed.unwrap()["sentence"], "A person confirms that s2 is off: cables pulled");
 }
 
 #[tokio::test]
@@ -168,7 +169,9 @@ async fn time_whose_audit_rows_are_deleted_counts_as_unknown() {
     assert_eq!(lab.get("/apelora/v1/availability").await["known_since"], Value::Null);
     let worker = FakeWorker::start(&lab.store).await;
     publish(&worker, false, false, RUNS).await;
+    assert_eq!(lab.get(INCIDENTS).await["not_watched_since"], Value::Null);
     lab.store.shift_clock(Duration::from_secs(20 * 86_400));
+    assert_contains(&open(&lab, "/ui/incidents").await, &["The cluster is not watched."]);
     let month =
         json!({"days": 30, "watched_secs": 0, "not_watched_secs": 7 * 86_400, "unknown_secs": 23 * 86_400});
     assert_eq!(lab.get("/apelora/v1/availability").await["periods"][0], month);

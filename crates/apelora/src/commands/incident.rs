@@ -21,13 +21,19 @@ pub(super) fn run(command: IncidentCommand, environment: EnvVars) -> Result<(), 
     match command {
         IncidentCommand::List { member, limit, client } => {
             let (client, format) = api_client::create(client, environment)?;
-            let incidents = block_on(list(&client, member.as_deref(), limit.unwrap_or(u32::MAX)))?;
+            let all = block_on(list(&client, member.as_deref(), limit.unwrap_or(u32::MAX)))?;
             let text = match &member {
-                _ if !incidents.is_empty() => table(&incidents, terminal_width()),
+                _ if !all.incidents.is_empty() => table(&all.incidents, terminal_width()),
                 Some(member) => format!("No incident of {} is recorded.", printable(member)),
                 None => "No incident is recorded.".to_owned(),
             };
-            print(format, &text, &Incidents { incidents, next: None })
+            let text = match all.not_watched_since.as_deref().map(short_time) {
+                Some(since) => format!(
+                    "{text}\n\nThe cluster has not been watched since {since} UTC, so an incident may be missing."
+                ),
+                None => text,
+            };
+            print(format, &text, &all)
         }
         IncidentCommand::Show { incident, config, format } => {
             let output = OutputArgs {
@@ -49,7 +55,7 @@ pub(super) fn run(command: IncidentCommand, environment: EnvVars) -> Result<(), 
     }
 }
 
-async fn list(client: &Client, member: Option<&str>, mut limit: u32) -> Result<Vec<Incident>, ClientError> {
+async fn list(client: &Client, member: Option<&str>, mut limit: u32) -> Result<Incidents, ClientError> {
     let mut all: Vec<Incident> = Vec::new();
     loop {
         let page =
@@ -57,7 +63,7 @@ async fn list(client: &Client, member: Option<&str>, mut limit: u32) -> Result<V
         limit = limit.saturating_sub(PAGE_MAX);
         all.extend(page.incidents);
         if page.next.is_none() || limit == 0 {
-            return Ok(all);
+            return Ok(Incidents { incidents: all, next: None, ..page });
         }
     }
 }
@@ -66,7 +72,7 @@ async fn list(client: &Client, member: Option<&str>, mut limit: u32) -> Result<V
 async fn find(client: &Client, name: &str) -> Result<Option<IncidentDetail>, ClientError> {
     let id = match parse_id(name) {
         Some(_) => Some(name.to_owned()),
-        None => list(client, Some(name), 1).await?.pop().map(|latest| latest.id),
+        None => list(client, Some(name), 1).await?.incidents.pop().map(|latest| latest.id),
     };
     let Some(id) = id else { return Ok(None) };
     client.incident(&id).await.map(Some)

@@ -74,7 +74,7 @@ fn a_failure_lasts_from_the_last_heartbeat_to_the_return() {
         panic!("{:?}", cluster.events)
     };
     let server = outage.server.as_ref().unwrap();
-    assert_eq!((server.from, outage.noticed_at, server.until), (1_080, 1_105, Some(1_496)));
+    assert_eq!((server.from, outage.noticed_at, server.until), (1_080, 1_100, Some(1_496)));
     assert_eq!(web(outage), (1_080, Some((1_148, InstanceEnd::Runs("s2".into())))));
     assert!(outage.is_incident() && cluster.tracker.open.is_empty());
 }
@@ -221,4 +221,17 @@ fn a_crash_after_planned_work_is_an_incident_of_its_own() {
     cluster.at(1_450, silent(20), RunState::Unseen);
     let causes: Vec<_> = cluster.tracker.open.iter().map(|it| (it.cause, it.is_incident())).collect();
     assert_eq!(causes, [(Cause::Overrun(1_310), false), (Cause::Unplanned, true)]);
+}
+
+#[test]
+fn a_lock_at_the_first_alarm_does_not_make_a_failure_planned() {
+    let mut cluster = Cluster::new();
+    cluster.at(1_050, Liveness::Doubtful, RunState::Unseen);
+    cluster.at(1_055, UP, RUNS);
+    assert!(cluster.tracker.doubts.is_empty() && cluster.events.is_empty());
+    cluster.at(1_100, Liveness::Doubtful, RunState::Unseen);
+    cluster.sample.members[0].is_planned = true;
+    cluster.at(1_105, silent(25), RunState::Unseen);
+    let [outage] = &*cluster.tracker.open else { panic!("{:?}", cluster.tracker) };
+    assert_eq!((outage.cause, outage.noticed_at), (Cause::Unplanned, 1_100));
 }

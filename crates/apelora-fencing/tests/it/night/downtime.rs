@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use apelora_fencing::MemberName;
 use apelora_fencing::outage::{
     Gap, InstanceDowntime, InstanceEnd, Outage, OutageEvent, OutageTracker, Sample,
 };
@@ -61,6 +62,8 @@ struct Comparison {
     ended: Vec<Outage>,
     /// The times that are reported as not watched.
     gaps: Vec<Gap>,
+    /// The servers that the cluster does not reach at the end.
+    away: Vec<MemberName>,
 }
 
 impl Comparison {
@@ -98,16 +101,20 @@ fn play(seed: u64) -> Comparison {
         night.advance_to(now);
         comparison.observe(&night, now - TICK);
     }
-    comparison
+    let away = (0..night.site.servers.len()).filter(|n| !night.site.is_connected(*n));
+    Comparison { away: away.map(|n| night.site.servers[n].name.clone()).collect(), ..comparison }
 }
 
 #[test]
 fn the_reported_downtime_contains_the_true_one_and_little_more() {
     let mut excesses: BTreeMap<&str, Vec<(u64, u64)>> = BTreeMap::new();
     for seed in chosen_seeds(0, 300) {
-        let Comparison { truth, tracker, ended, gaps } = play(seed);
-        let is_down_at_end = truth.values().flatten().any(|time| time.end == END);
-        assert!(is_down_at_end || tracker.open.is_empty(), "seed {seed}: {:#?} has not ended", tracker.open);
+        let Comparison { truth, tracker, ended, gaps, away } = play(seed);
+        for outage in &tracker.open {
+            let is_down = |it: &InstanceDowntime| truth[&it.name].last().is_some_and(|time| time.end == END);
+            let lasts = away.contains(&outage.member) || outage.instances.iter().any(is_down);
+            assert!(lasts, "seed {seed}: {outage:#?} has not ended");
+        }
         let outages = [ended, tracker.open].concat();
         let input = AvailabilityInput {
             now: END / 1_000,
