@@ -20,7 +20,7 @@ const AFTERMATH_SECS: u64 = 1_200;
 /// How long a message waits for the ids of its incidents.
 const LINK_TIMEOUT: Duration = Duration::from_secs(2);
 /// A doubt that lasts longer is not the start of a failure.
-const DOUBT_SECS: u64 = 60;
+pub(crate) const DOUBT_SECS: u64 = 60;
 
 /// An incident that a message can be about.
 struct RecentIncident {

@@ -16,6 +16,7 @@ use tracing::{info, warn};
 
 use crate::app::App;
 use crate::error::ApiError;
+pub(crate) use announcer::DOUBT_SECS;
 pub(crate) use sender::send_test;
 
 /// The pause between two rounds.

@@ -2,12 +2,14 @@
 
 use apelora_api::{Incident, Incidents, Status};
 use apelora_pages::{IncidentFilter, incident_url};
+use axum::http::StatusCode;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use tokio::time::timeout;
 
 use super::pages::{PageRequest, STATUS_URL};
 use super::viewer::OPTIONAL_TIMEOUT;
 use crate::error::ApiError;
+use crate::messages::DOUBT_SECS;
 use crate::response::Success;
 
 const INCIDENTS_URL: &str = "/apelora/v1/incidents";
@@ -30,7 +32,7 @@ pub(super) async fn list(page: PageRequest) -> Result<Success, ApiError> {
 /// Shows an incident. The name of a server leads to its latest one.
 pub(super) async fn show(page: PageRequest) -> Result<Success, ApiError> {
     let name = percent_decode_str(page.last_segment()).decode_utf8_lossy();
-    if apelora_incidents::parse_id(&name).is_none() {
+    let Some((noticed_at, member)) = apelora_incidents::parse_id(&name) else {
         let member = utf8_percent_encode(&name, NON_ALPHANUMERIC);
         let latest: Incidents = page.get(&format!("{INCIDENTS_URL}?member={member}&limit=1")).await?;
         let latest = latest
@@ -38,11 +40,20 @@ pub(super) async fn show(page: PageRequest) -> Result<Success, ApiError> {
             .first()
             .ok_or_else(|| ApiError::not_found("No incident has this id or this server."))?;
         return Ok(Success::see_other(&incident_url(&latest.id)));
-    }
-    let detail = page.get(&format!("{INCIDENTS_URL}/{}", page.last_segment())).await?;
+    };
+    let detail = page.get(&format!("{INCIDENTS_URL}/{}", page.last_segment())).await;
     let status: Option<Status> = page.get(STATUS_URL).await.ok();
     let viewer = page.plain_viewer().with_verdict(status.as_ref());
-    Ok(Success::html(apelora_pages::incident(&viewer, &detail, status.as_ref())))
+    let is_new = apelora_incidents::unix_time(viewer.now).abs_diff(noticed_at) <= DOUBT_SECS;
+    Ok(Success::html(match detail {
+        // The link of the first alarm is opened before its incident has begun.
+        Err(error) if error.status() == StatusCode::NOT_FOUND && is_new => apelora_pages::message(
+            &viewer,
+            &format!("No incident of {member} has begun yet."),
+            "It appears here within seconds, unless the server answers again.",
+        ),
+        detail => apelora_pages::incident(&viewer, &detail?, status.as_ref()),
+    }))
 }
 
 pub(super) async fn availability(page: PageRequest) -> Result<Success, ApiError> {
