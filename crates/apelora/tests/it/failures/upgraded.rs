@@ -116,8 +116,10 @@ async fn take_over(engine: Engine) {
 
     cluster.restore_power(VICTIM).unwrap();
     until("the release of the fault entry", async || entries().await.is_empty().then_some(())).await;
+    until("the end of the incident", async || store.ended_incidents(None, 0).await.unwrap().pop()).await;
+    assert_eq!(audited("returned").await, 1);
     // The BMC may read On before the cluster lists the member as Online.
-    assert_eq!(audited("returned").await + audited("proof_withdrawn").await, 1);
+    assert!(audited("proof_withdrawn").await <= 1);
     assert!(cluster.ran_twice().is_empty());
     drop(worker);
     store.close().await;
