@@ -59,6 +59,13 @@ pub struct Downtime {
 }
 
 impl Downtimes {
+    /// Pairs each of `all` with its downtime in the last `days` days. The longest unplanned one comes first.
+    pub fn worst_first(all: &[Self], days: u16) -> Vec<(&Self, Downtime)> {
+        let mut rows: Vec<_> = all.iter().map(|one| (one, one.within(days))).collect();
+        rows.sort_by_key(|(_, downtime)| std::cmp::Reverse((downtime.unplanned_secs, downtime.planned_secs)));
+        rows
+    }
+
     /// Returns the downtime of the last `days` days; none if there is no such period.
     pub fn within(&self, days: u16) -> Downtime {
         self.periods.iter().find(|period| period.days == days).copied().unwrap_or_default()

@@ -72,7 +72,7 @@ pub struct Content {
 }
 
 impl Content {
-    /// Whether the message is about an incident of `member` that lasts, or has just ended.
+    /// Whether the message is about an incident of `member`. `has_ended` says whether that incident is over.
     pub fn is_about_incident(&self, member: &str, has_ended: bool) -> bool {
         let is_named = self.members.iter().any(|name| name == member);
         match self.topic {

@@ -1,7 +1,5 @@
 //! The Availability page: the downtime of each server and instance.
 
-use std::cmp::Reverse;
-
 use apelora_api::{Availability, Downtime, Downtimes, PERIOD_DAYS, WatchedPeriod};
 use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::time::format_downtime;
@@ -27,7 +25,8 @@ pub fn availability(viewer: &Viewer, all: &Availability, query: &str) -> String 
     let url = |days: u16, page: &str| {
         format!("{AVAILABILITY_URL}?{}", query_string(&[("days", &days.to_string()), ("page", page)]))
     };
-    let (servers, instances) = (worst_first(&all.servers, days), worst_first(&all.instances, days));
+    let (servers, instances) =
+        (Downtimes::worst_first(&all.servers, days), Downtimes::worst_first(&all.instances, days));
     let pager = Pager::new(&instances, PAGE_SIZE, form.get("page").parse().unwrap_or_default());
     let content = html! {
         (headline(viewer.clock(), all, days, &instances).render(None))
@@ -54,12 +53,6 @@ pub fn availability(viewer: &Viewer, all: &Availability, query: &str) -> String 
 }
 
 type Row<'a> = (&'a Downtimes, Downtime);
-
-fn worst_first(all: &[Downtimes], days: u16) -> Vec<Row<'_>> {
-    let mut rows: Vec<_> = all.iter().map(|one| (one, one.within(days))).collect();
-    rows.sort_by_key(|(_, downtime)| Reverse((downtime.unplanned_secs, downtime.planned_secs)));
-    rows
-}
 
 fn headline(clock: PageTime, all: &Availability, days: u16, instances: &[Row<'_>]) -> Headline {
     let (Some(since), Some(period)) =

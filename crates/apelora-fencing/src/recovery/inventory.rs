@@ -55,7 +55,7 @@ pub(super) struct Entry {
     ran_at: Option<BootTime>,
     /// When the latest answer that showed it running was requested. Unlike `ran_at`, it is never a guess.
     pub(super) seen_running_at: Option<BootTime>,
-    /// When the first of the answers arrived that have shown it running on its member since.
+    /// Since when every answer has shown it running on its present member.
     pub(super) running_since: Option<BootTime>,
     /// Whether the settings have changed and were not read again since. A start often follows a creation or a move.
     pub(super) is_changing: bool,

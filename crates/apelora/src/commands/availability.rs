@@ -1,7 +1,5 @@
 //! Implements `apelora availability`.
 
-use std::cmp::Reverse;
-
 use apelora_client::api::{Availability, Downtimes};
 use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::time::format_downtime;
@@ -44,8 +42,7 @@ fn render(all: &Availability, days: u16, max_width: Option<usize>) -> String {
 
 /// Formats one row for each server or instance, the longest downtime first.
 fn table(kind: &str, all: &[Downtimes], days: u16, max_width: Option<usize>) -> String {
-    let mut rows: Vec<_> = all.iter().map(|one| (one, one.within(days))).collect();
-    rows.sort_by_key(|(_, downtime)| Reverse((downtime.unplanned_secs, downtime.planned_secs)));
+    let rows = Downtimes::worst_first(all, days);
     let time = |secs| (secs > 0).then(|| format_downtime(secs));
     Table::new(&rows)
         .column(kind, Fit::Full, |(one, _)| {
