@@ -104,7 +104,8 @@ impl Files {
                 if metadata.is_dir() && !path.is_symlink() {
                     folders.push(path);
                 } else if metadata.is_file() && metadata.len() <= SIZE_MAX {
-                    let content = fs::read(&path).map_err(at(&path))?;
+                    // Another process may have staged this file, and renamed it just now.
+                    let Some(content) = optional(fs::read(&path)).map_err(at(&path))? else { continue };
                     files.insert(path, StoredFile { content, readers: self.readers(&metadata) });
                 }
             }
