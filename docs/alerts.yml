@@ -39,7 +39,7 @@ groups:
           severity: critical
         annotations:
           summary: "DANGER: an instance may run on two servers at once, which destroys its data"
-          description: "The log of the worker that leads names the member and its instances (kind may_run_twice). Stop the duplicate instances on that member now."
+          description: "The log of the worker that leads names the member and its instances (kind may_run_twice). Switch that member off now. A stop through the cluster would end the new copy instead."
 
       - alert: ApeloraAnotherFellSilent
         expr: sum(increase(apelora_fence_proofs_withdrawn_total{reason="another_fell_silent"}[15m])) > 0

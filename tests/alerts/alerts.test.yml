@@ -198,7 +198,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "DANGER: an instance may run on two servers at once, which destroys its data"
-              description: "The log of the worker that leads names the member and its instances (kind may_run_twice). Stop the duplicate instances on that member now."
+              description: "The log of the worker that leads names the member and its instances (kind may_run_twice). Switch that member off now. A stop through the cluster would end the new copy instead."
 
   - name: restarts wait for a person, and the BMC map names another server
     interval: 30s
