@@ -12,7 +12,6 @@ mod waiting;
 
 use std::time::Duration;
 
-use crate::OpenEnum;
 use crate::cluster_view::{EvacuationStatus, Healing, ListedStatus};
 use crate::decide::{Action, Verdict};
 use crate::decision_input::{HardwareMatch, LastSignOfLife, MemberFacts, World};
@@ -24,6 +23,7 @@ use crate::status::{Activity, CheckStatus, InstanceStatus};
 use crate::stored_rows::{Boot, MemberRow, ProofRow, RecordStatus};
 use crate::supervisor::{Obstacle, Retries};
 use crate::time::format_duration;
+use crate::{OpenEnum, Product};
 
 pub use reason_text::persistent_reason_text;
 use reason_text::{inspection_hint, transient_reason_text};
@@ -80,6 +80,8 @@ pub struct Situation<'a> {
     pub lock: Option<&'a PowerLock>,
     /// Whether the worker is in a dry run.
     pub dry_run: bool,
+    /// The program that runs the cluster.
+    pub product: Product,
     /// The current time, as Unix time.
     pub now: Duration,
 }
@@ -188,10 +190,12 @@ impl Situation<'_> {
             return unprotected(ReasonCode::PowerOffDisabled, cause).with_needs_person(false);
         }
         let sentence = match status {
-            ListedStatus::Blocked => "healthy; another member has a newer version of Incus",
-            _ => "healthy",
+            ListedStatus::Blocked => {
+                format!("healthy; another member has a newer version of {}", self.product.name())
+            }
+            _ => "healthy".to_owned(),
         };
-        Condition::new(MemberState::Healthy, sentence.to_owned())
+        Condition::new(MemberState::Healthy, sentence)
     }
 
     fn describe_evacuated(&self, moved: EvacuationStatus) -> Condition {
@@ -334,11 +338,12 @@ impl Situation<'_> {
         (offline_for, limit): (Duration, Duration),
         is_blocked: bool,
     ) -> Condition {
+        let product = self.product.name();
         let sign = match life.sign {
             SignOfLife::ReachesDatabase => {
-                "it still reaches the cluster's database, as Incus does while it stops"
+                format!("it still reaches the cluster's database, as {product} does while it stops")
             }
-            SignOfLife::DaemonAway => "its kernel answers and only its Incus daemon is away",
+            SignOfLife::DaemonAway => format!("its kernel answers and only its {product} daemon is away"),
         };
         let outlook = if self.facts.stranded {
             let past = if life.age < PROBE_TOLERANCE {
@@ -347,14 +352,14 @@ impl Situation<'_> {
                 "and it has stopped answering".to_owned()
             };
             format!(
-                "{past}; it is left on, since no instance would restart elsewhere. Look at Incus on {}",
+                "{past}; it is left on, since no instance would restart elsewhere. Look at {product} on {}",
                 self.facts.name
             )
         } else if life.age < PROBE_TOLERANCE {
             let (name, left) = (&self.facts.name, format_duration(limit.saturating_sub(offline_for)));
             let then = if is_blocked { "" } else { ", and then switched off" };
             format!(
-                "but {sign}; it is left on for {left} more{then}. Look at Incus on {name}; for longer work: \
+                "but {sign}; it is left on for {left} more{then}. Look at {product} on {name}; for longer work: \
                  `apelora member work start {name}`"
             )
         } else {

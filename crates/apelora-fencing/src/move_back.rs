@@ -11,6 +11,7 @@ use strum::IntoStaticStr;
 use crate::cluster_view::ListedStatus;
 use crate::ids::MemberName;
 use crate::recovery::{InstanceId, RestartStep};
+use crate::restart_plan::{GroupCounts, PlacementGroup};
 
 /// What Apelora's database says about the member, and about the restarts of its instances.
 #[derive(Clone, Debug)]
@@ -49,6 +50,8 @@ pub struct MoveBackCluster {
     pub statuses: BTreeMap<MemberName, String>,
     /// The uptime of the member that gets its instances back, when the history was read.
     pub uptime: Option<Duration>,
+    /// Whether the cluster has said that it reports no uptimes, as LXD 5.0 does.
+    pub lacks_uptimes: bool,
     /// The cluster groups of that member.
     pub groups: Vec<String>,
     /// The instances of all members.
@@ -83,6 +86,8 @@ pub struct MoveSettings {
     pub shutdown_timeout: Duration,
     /// The cluster group that it was placed in.
     pub cluster_group: Option<String>,
+    /// Its placement group.
+    pub placement_group: Option<PlacementGroup>,
     /// The cluster groups that its project may use; `None` allows every member.
     pub allowed_groups: Option<Vec<String>>,
     /// The cluster-wide names of its volumes that only one member at a time may use.
@@ -121,10 +126,16 @@ pub enum MoveBackRefusal {
         "{0} does not report its uptime, so it may still run old copies of its instances: repeat this when it answers"
     )]
     UptimeUnknown(MemberName),
+    /// The cluster never reports an uptime.
+    #[error(
+        "LXD 5.0 reports no uptimes, so nothing shows that {0} has rebooted: check that it runs no old copies of its \
+         instances, and move them with `lxc move`. This command needs LXD 5.21"
+    )]
+    NoUptimes(MemberName),
     /// There is no proof to compare the uptime with.
     #[error(
         "no proof of {0} is stored, so its uptime cannot show a reboot: check that it runs no old copies of its instances, \
-         and move them with `incus move`"
+         and move them with `incus move` (LXD: `lxc`)"
     )]
     NoProof(MemberName),
     /// The server has not booted since its proof.
@@ -209,6 +220,9 @@ pub enum LeaveReason {
     /// Its cluster group, or those of its project, exclude the member.
     #[error("its cluster group or its project does not allow this member")]
     OutsideGroups,
+    /// Its placement group is strict or unreadable, and excludes the member.
+    #[error("its placement group does not allow this member, or cannot be read")]
+    PlacementGroup,
     /// It must be on the same member as an instance that does not return.
     #[error("it shares a volume with {0}, which does not return")]
     SharedVolume(InstanceId),
@@ -257,6 +271,10 @@ pub fn plan(history: &MoveBackHistory, cluster: &MoveBackCluster) -> Result<Move
             Ok(planned) => drop(returning.insert(&restart.instance, planned)),
             Err(reason) => leave(&restart.instance, reason),
         }
+    }
+    for instance in excluded_by_placement_groups(&returning, &history.member, cluster) {
+        returning.remove(instance);
+        leave(instance, LeaveReason::PlacementGroup);
     }
     let mut batches = Vec::new();
     while let Some((first, planned)) = returning.pop_first() {
@@ -309,6 +327,7 @@ fn check_in_service(history: &MoveBackHistory, cluster: &MoveBackCluster) -> Res
 fn check_rebooted(history: &MoveBackHistory, cluster: &MoveBackCluster) -> Result<(), MoveBackRefusal> {
     let member = history.member.clone();
     match (cluster.uptime, history.proof_age) {
+        (None, _) if cluster.lacks_uptimes => Err(MoveBackRefusal::NoUptimes(member)),
         (None, _) => Err(MoveBackRefusal::UptimeUnknown(member)),
         (_, None) => Err(MoveBackRefusal::NoProof(member)),
         (Some(uptime), Some(proof_age)) if uptime >= proof_age => {
@@ -395,6 +414,31 @@ fn check_taken_there(
         }
     }
     result
+}
+
+/// Returns those of `returning` that their placement groups keep away from `member`.
+fn excluded_by_placement_groups<'a>(
+    returning: &BTreeMap<&InstanceId, ReturningInstance>,
+    member: &MemberName,
+    cluster: &'a MoveBackCluster,
+) -> Vec<&'a InstanceId> {
+    let returns = |id: &InstanceId| {
+        let partners = || volume_partners(id, member, cluster);
+        returning.contains_key(id) && partners().into_iter().all(|partner| returning.contains_key(partner))
+    };
+    let grouped = cluster.instances.iter().filter_map(|(id, current)| {
+        Some((id, current.settings.as_ref().ok()?.placement_group.as_ref()?, &current.location))
+    });
+    let (moving, staying): (Vec<_>, Vec<_>) = grouped.partition(|(id, ..)| returns(id));
+    let (mut counts, mut excluded) = (GroupCounts::default(), Vec::new());
+    staying.into_iter().for_each(|(_, group, location)| counts.add(group, location));
+    for (id, group, _) in moving {
+        match counts.allows(group, member) {
+            true => counts.add(group, member),
+            false => excluded.push(id),
+        }
+    }
+    excluded
 }
 
 /// The instances that share volumes with `first`, directly or through others. Those on `member` are omitted.

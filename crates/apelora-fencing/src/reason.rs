@@ -119,7 +119,7 @@ reasons! {
         "Give the board a UUID of its own with the vendor's tool. Only if that is impossible and the BMC map is checked by hand, set APELORA_BMC_REQUIRE_VERIFIED=0.";
     HardwareUnread, "hardware_unread", Guard,
         "The member's own hardware UUID has not been read yet, so a wrong entry in the BMC map would go unnoticed.",
-        "Find out why `incus info --resources --target MEMBER` fails or takes more than 30 s. If the member is off, confirm it by hand.";
+        "Find out why `incus info --resources --target MEMBER` (LXD: `lxc`) fails or takes more than 30 s. If the member is off, confirm it by hand.";
     Booting, "booting", Guard,
         "The member may be booting: its power came back without Apelora, or the whole cluster was down.",
         "Wait until it is Online or its boot time has run out. If it hangs: `apelora member end-boot MEMBER --reason TEXT`.";
@@ -149,16 +149,16 @@ reasons! {
         "Look at the domain's power and network first; confirm members that are off by hand.";
     NoNewConnection, "no_new_connection", Guard,
         "The worker cannot open a new connection to a running member, so it could not restart any instance.",
-        "Look at the worker's log, at packet filters, and whether `incus config trust list` still has the worker's certificate.";
+        "Look at the worker's log, at packet filters, and whether `incus config trust list` (LXD: `lxc`) still has the worker's certificate.";
     ClusterCertificate, "cluster_certificate", Guard,
         "The cluster presents a new certificate that the worker cannot verify, so it could not restart any instance.",
-        "On each worker's host, run `apelora setup`, or add a member's /var/lib/incus/cluster.crt to the file in APELORA_INCUS_SERVER_CERT. No restart is needed.";
+        "On each worker's host, run `apelora setup`, or add a member's /var/lib/incus/cluster.crt (or LXD's) to the file in APELORA_INCUS_SERVER_CERT. No restart is needed.";
     NothingToRestart, "nothing_to_restart", Guard,
         "The member's instances may still run, and after a power-off none of them could restart elsewhere.",
         "Look at the server and its network, and reboot it if it hangs. `apelora member show MEMBER` says why each instance stays; once one can restart, the member is switched off.";
     IncusHealingOn, "incus_healing_on", Guard,
         "The cluster's own healing is switched on or cannot be read; it restarts instances without a proof.",
-        "Run `incus config set cluster.healing_threshold=0`, and let the worker's certificate read the server's configuration. Only if it must stay restricted, attest that healing is off with APELORA_INCUS_HEALING_OFF=1.";
+        "Run `incus config set cluster.healing_threshold=0` (LXD: `lxc`), and let the worker's certificate read the server's configuration. Only if it must stay restricted, attest that healing is off with APELORA_INCUS_HEALING_OFF=1.";
     OlderProgram, "older_program", Guard,
         "A worker or a server does not know the proof cut-off, so the network lease is not used.",
         "Upgrade all hosts and restart their services; `apelora host list` shows the versions.";

@@ -5,6 +5,7 @@
 //! whether it is restarted, and the cluster's scheduling rules determine where it may go.
 
 mod packing;
+mod placement_group;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +13,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
-use self::packing::{Demand, Room};
+use self::packing::{Bookings, Demand, Room};
+pub(crate) use self::placement_group::GroupCounts;
+pub use self::placement_group::{GroupRule, PlacementGroup};
 use crate::ids::MemberName;
 use crate::network_lease::ValveGap;
 use crate::status::Health;
@@ -73,6 +76,8 @@ pub struct Instance {
     pub evacuate: Evacuate,
     /// The cluster group that the instance was created in (`volatile.cluster.group`).
     pub group: Option<String>,
+    /// The instance's placement group. Only LXD has those.
+    pub placement_group: Option<PlacementGroup>,
     /// Whether all the instance's volumes are on storage that other members can use.
     pub shared_storage: bool,
     /// The instance's custom volumes that only the instances of one member may use.
@@ -109,6 +114,7 @@ impl Instance {
             stateful: false,
             evacuate: Evacuate::Auto,
             group: None,
+            placement_group: None,
             shared_storage: true,
             volumes: Vec::new(),
             local_device: false,
@@ -239,6 +245,10 @@ pub enum StayReason {
     Architecture,
     /// Incus' scheduling rules allow no member.
     Scheduling,
+    /// The instance's placement group cannot be read.
+    UnknownPlacementGroup,
+    /// The instance's strict placement group allows no member.
+    PlacementGroup,
     /// Every possible member has refused the instance.
     Refused,
     /// No member has enough free memory.
@@ -259,6 +269,8 @@ impl StayReason {
                 | Self::BypassesValve
                 | Self::Architecture
                 | Self::Scheduling
+                | Self::UnknownPlacementGroup
+                | Self::PlacementGroup
                 | Self::Refused
                 | Self::NoRoom
         )
@@ -292,6 +304,14 @@ impl StayReason {
             Self::Scheduling => {
                 "No other member may take it; check its cluster group, its project's restricted.cluster.groups and \
                  the members' scheduler.instance."
+            }
+            Self::UnknownPlacementGroup => {
+                "Its placement group cannot be read, so it is unknown where it may run; let the worker's certificate \
+                 view placement groups, and after a failure move and start it by hand."
+            }
+            Self::PlacementGroup => {
+                "Its strict placement group allows no other member; add a member, or allow a fallback in advance with \
+                 `lxc placement-group set GROUP rigor=permissive`."
             }
             Self::Refused => "Every member that could take it has refused.",
             Self::NoRoom => "No other member has enough free memory for it.",
@@ -348,6 +368,7 @@ pub struct Targets<'a> {
     members: Vec<&'a MemberCapacity>,
     /// The room on each of `members`.
     rooms: Vec<Room>,
+    group_counts: GroupCounts,
     project_groups: &'a BTreeMap<String, Vec<String>>,
     /// How many placements a plan may try while it rearranges virtual machines.
     search_steps: u32,
@@ -363,7 +384,13 @@ impl<'a> Targets<'a> {
         let room =
             |member: &'a MemberCapacity| Some((member, Room::new(member, instances_on(&member.member)?)));
         let (members, rooms) = members.into_iter().filter_map(room).unzip();
-        Self { members, rooms, project_groups: &capacity.project_groups, search_steps: packing::SEARCH_STEPS }
+        let (group_counts, project_groups) = (GroupCounts::default(), &capacity.project_groups);
+        Self { members, rooms, group_counts, project_groups, search_steps: packing::SEARCH_STEPS }
+    }
+
+    /// Counts an instance of `group` that is on `member`, or is on its way there.
+    pub fn count_in_group(&mut self, group: &PlacementGroup, member: &MemberName) {
+        self.group_counts.add(group, member);
     }
 
     /// Books the memory of an instance that `member` is about to start.
@@ -399,12 +426,12 @@ impl<'a> Targets<'a> {
             }
         }
         let (groups, units): (Vec<_>, Vec<_>) = placeable.into_iter().unzip();
-        for (group, target) in groups.into_iter().zip(packing::place(&units, &self.rooms, self.search_steps))
-        {
-            let Some(target) = target.map(|index| &self.members[index].member) else { continue };
+        let empty = Bookings { members: &self.members, rooms: self.rooms, group_counts: self.group_counts };
+        for (group, target) in groups.into_iter().zip(packing::place(&units, &empty, self.search_steps)) {
             for index in group {
                 let plan = if requests[index].start { RestartPlan::Restart } else { RestartPlan::Move };
-                plans[index] = plan(target.clone());
+                plans[index] =
+                    target.map_or_else(RestartPlan::Stay, |room| plan(self.members[room].member.clone()));
             }
         }
         plans
@@ -437,11 +464,20 @@ impl<'a> Targets<'a> {
             return Err(StayReason::SharedVolume);
         }
         type Rule<'r> = &'r dyn Fn(&Request<'_>, &MemberCapacity) -> bool;
-        let rules: [(StayReason, Rule<'_>); 5] = [
+        let rules: [(StayReason, Rule<'_>); 7] = [
             (StayReason::NoTarget, &|_, _| true),
             (StayReason::BypassesValve, &|r, _| !r.bypasses_valve),
             (StayReason::Architecture, &|r, member| member.architectures.contains(&r.instance.architecture)),
             (StayReason::Scheduling, &|r, member| self.may_schedule(r.instance, member)),
+            (StayReason::UnknownPlacementGroup, &|r, _| {
+                r.instance.placement_group.as_ref().is_none_or(|group| group.rule != GroupRule::Unknown)
+            }),
+            (StayReason::PlacementGroup, &|r, member| {
+                r.instance
+                    .placement_group
+                    .as_ref()
+                    .is_none_or(|group| self.group_counts.allows(group, &member.member))
+            }),
             (StayReason::Refused, &|r, member| !r.excluded.contains(&&member.member)),
         ];
         let mut candidates: Vec<_> = (0..self.members.len()).collect();

@@ -19,7 +19,7 @@ use crate::network_lease::{NetworkLeaseStatus, ValveGap};
 use crate::proof::PowerState;
 use crate::recovery::RestartStep;
 use crate::restart_plan::{Capacity, PlanKind, StayReason};
-use crate::{OpenEnum, ReasonCode};
+use crate::{OpenEnum, Product, ReasonCode};
 
 /// The status document, which the leader publishes in the database.
 ///
@@ -50,6 +50,9 @@ pub struct StatusDocument<W = World> {
     /// The latest reading of what the members can take; `None` before the first, or if the leader is too old.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<Capacity>,
+    /// The program that runs the cluster, as far as this leader has seen.
+    #[serde(default, skip_serializing_if = "Product::is_incus")]
+    pub product: Product,
 }
 
 /// The latest pass.

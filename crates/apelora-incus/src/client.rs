@@ -16,6 +16,7 @@ use crate::error::{IncusError, Problem, RefusalKind, invalid_answer};
 use crate::member::RawMemberState;
 use crate::network::{self, RawNetwork};
 use crate::operation::RawOperation;
+use crate::placement_group::RawPlacementGroup;
 use crate::project::RawProject;
 use crate::request::{ApiRequest, MAX_BODY};
 use crate::resources::{RawMemory, RawResources};
@@ -23,8 +24,8 @@ use crate::server::{RawCertificate, RawServer};
 use crate::storage_pool::RawVolume;
 use crate::strict_json::JsonObject;
 use crate::{
-    Instance, InstanceList, Member, MemberMemory, MemberResources, OperationId, OperationOutcome, Pool,
-    Project, ServerInfo, Subscription, View,
+    Instance, InstanceList, Member, MemberMemory, MemberResources, OperationId, OperationOutcome,
+    PlacementPolicy, Pool, Project, ServerInfo, Subscription, View,
 };
 
 /// The limits of the connection. Each request may set a lower size limit for its response body.
@@ -116,11 +117,21 @@ impl Client {
         }
     }
 
-    /// Has this client's own certificate trusted, with a token of `incus config trust add`.
+    /// Has this client's own certificate trusted, with a token of `incus config trust add` or `lxc config trust add`.
     ///
     /// Call this only at an operator's request.
     pub async fn redeem_token(&self, token: &str, deadline: Instant) -> Result<(), IncusError> {
-        self.get_sync::<IgnoredAny>(ApiRequest::Redeem { token }, deadline).await.map(drop)
+        let redeem = |field| self.get_sync::<IgnoredAny>(ApiRequest::Redeem { field, token }, deadline);
+        match redeem("trust_token").await {
+            // LXD 5.0 knows only this field. Later versions refuse a request that has both.
+            Err(error) if error.code() == Some(403) => redeem("password").await.map(drop).map_err(|_| error),
+            answer => answer.map(drop),
+        }
+    }
+
+    /// Like [`redeem_token`](Self::redeem_token), for a token of `lxc auth identity create`.
+    pub async fn redeem_identity_token(&self, token: &str, deadline: Instant) -> Result<(), IncusError> {
+        self.get_sync::<IgnoredAny>(ApiRequest::RedeemIdentity { token }, deadline).await.map(drop)
     }
 
     /// Reads the member list, as the answering member sees it.
@@ -301,6 +312,36 @@ impl Client {
     pub async fn projects(&self, deadline: Instant) -> Result<Vec<Project>, IncusError> {
         let projects = self.get_usable_entries::<RawProject>(ApiRequest::Projects, deadline).await?;
         Ok(projects.into_iter().map(Project::from).collect())
+    }
+
+    /// Reads the settings of one of LXD's placement groups.
+    pub async fn placement_group(
+        &self,
+        project: &str,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<PlacementPolicy, IncusError> {
+        let request = ApiRequest::PlacementGroup { project, name };
+        Ok(self.get_object::<RawPlacementGroup>(request, deadline).await?.0.config.0)
+    }
+
+    /// Gives an instance its cluster group back, if it has no group of either kind.
+    ///
+    /// LXD 5.21 and later delete the group when a move names its target. The instance's member must answer.
+    pub async fn keep_cluster_group(
+        &self,
+        project: &str,
+        name: &str,
+        group: &str,
+        deadline: Instant,
+    ) -> Result<(), IncusError> {
+        let config = self.instance(project, name, deadline).await?.config;
+        if config.is_some_and(|config| config.cluster_group.or(config.placement_group).is_some()) {
+            return Ok(());
+        }
+        self.send::<IgnoredAny>(ApiRequest::SetClusterGroup { project, name, group }, deadline)
+            .await
+            .map(drop)
     }
 
     /// Asks Incus to reassign an instance to another member in the Incus database.

@@ -8,19 +8,17 @@ use apelora_http::{Cause, HttpError, TlsRefusal};
 const TEXT_LIMIT: usize = 2000;
 
 /// The refusal for a restricted certificate that names a target in a restricted project.
-const TARGET_BLOCKED: &str = "doesn't allow cluster member targeting";
+const TARGET_BLOCKED: &str = "allow cluster member targeting";
+
+/// All that LXD 5.21 and later say to an untrusted client, and to an identity that lacks a permission.
+const FORBIDDEN: &str = "Forbidden";
 
 /// Parts of the 403 errors that concern the client's rights. Other 403 errors concern the cluster's state.
-const MISSING_RIGHTS: [&str; 5] = [
-    "does not have permission",
-    "does not have entitlement",
-    "Permission denied",
-    "Forbidden",
-    TARGET_BLOCKED,
-];
+const MISSING_RIGHTS: [&str; 5] =
+    ["does not have permission", "does not have entitlement", "Permission denied", FORBIDDEN, TARGET_BLOCKED];
 
 /// Parts of the 503 errors of a daemon that is starting or stopping. Other 503 errors concern the database.
-const DAEMON_AWAY: [&str; 2] = ["is starting up", "is shutting down"];
+const DAEMON_AWAY: [&str; 3] = ["is starting up", "setup in progress", "is shutting down"];
 
 /// A failed Incus API call. Do not infer from it that a member is Offline or that a background operation
 /// failed.
@@ -154,16 +152,20 @@ impl IncusError {
         match &self.problem {
             Problem::Http(error) => http_remedy(error, self.endpoint.starts_with("unix:")),
             Problem::Refused { kind: RefusalKind::Untrusted, .. } => Some(
-                "the server does not trust this client: add its certificate with `incus config trust add-certificate FILE`, \
-                 and check APELORA_INCUS_CLIENT_CERT; an Incus in PKI mode (server.ca) takes only a certificate from its \
+                "the server does not trust this client: add its certificate with `incus config trust add-certificate FILE` \
+                 (LXD: `lxc config trust add FILE`), and check APELORA_INCUS_CLIENT_CERT; an Incus in PKI mode (server.ca) takes only a certificate from its \
                  authority",
             ),
             Problem::Refused { text, .. } if text.contains(TARGET_BLOCKED) => Some(
                 "a restricted client certificate may name a target member only if the project allows it: run \
-                 `incus project set PROJECT restricted.cluster.target=allow`",
+                 `incus project set PROJECT restricted.cluster.target=allow` (LXD: `lxc`)",
+            ),
+            Problem::Refused { kind: RefusalKind::Restricted, text, .. } if text == FORBIDDEN => Some(
+                "the server does not trust this client, or denies it this request: see whether `incus config trust list` \
+                 (LXD: `lxc config trust list`, `lxc auth identity list`) has its certificate, and with which rights",
             ),
             Problem::Refused { kind: RefusalKind::Restricted, .. } => Some(
-                "the client certificate is restricted: list the projects it needs with `incus config trust edit`, and \
+                "the client certificate is restricted: list the projects it needs with `incus config trust edit` (LXD: `lxc`), and \
                  attest what it may not see by APELORA_INCUS_SHARED_POOLS and APELORA_INCUS_HEALING_OFF",
             ),
             Problem::Refused { kind: RefusalKind::NotClustered, .. } => {
@@ -248,16 +250,16 @@ fn http_remedy(error: &HttpError, is_unix_socket: bool) -> Option<&'static str> 
         HttpError::NotSent(Cause::Connect { error: io_error, .. }) if is_unix_socket => {
             Some(match io_error.kind() {
                 ErrorKind::PermissionDenied => {
-                    "add the service's user to the group incus-admin and restart the service"
+                    "add the service's user to the group incus-admin (LXD: lxd) and restart the service"
                 }
                 ErrorKind::NotFound => {
-                    "check that Incus is installed here and that APELORA_INCUS_URL names its socket; the socket exists on members only"
+                    "check that Incus or LXD is installed here and that APELORA_INCUS_URL names its socket; the socket exists on members only"
                 }
-                _ => "check that incusd runs",
+                _ => "check that incusd runs (LXD: lxd)",
             })
         }
         HttpError::Tls(TlsRefusal::NotPinned(_)) => Some(
-            "add the present cluster certificate (/var/lib/incus/cluster.crt on a member) to the file of \
+            "add the present cluster certificate (/var/lib/incus/cluster.crt on a member, or the same file of LXD) to the file of \
              APELORA_INCUS_SERVER_CERT, which needs no restart; if nobody renewed it, the connection is being intercepted",
         ),
         HttpError::Tls(
@@ -269,7 +271,7 @@ fn http_remedy(error: &HttpError, is_unix_socket: bool) -> Option<&'static str> 
         HttpError::Tls(TlsRefusal::ClientCertificate(_))
         | HttpError::NotSent(Cause::Tls(_))
         | HttpError::MaybeSent { cause: Cause::Tls(_), .. } => {
-            Some("add it with `incus config trust add-certificate FILE`")
+            Some("add it with `incus config trust add-certificate FILE` (LXD: `lxc config trust add FILE`)")
         }
         _ => None,
     }

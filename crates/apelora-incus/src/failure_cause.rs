@@ -27,7 +27,7 @@ impl FailureCause {
         let text = text.to_ascii_lowercase();
         // Quotes, slashes and hyphens stay part of a word, so that the name of an instance never matches.
         let mut words = text.split(|c: char| c.is_whitespace() || "(),.:;".contains(c));
-        if text.contains("with backups cannot be moved") {
+        if text.contains("with backups cannot be moved") || text.ends_with("instance has backups") {
             Self::Backups
         } else if words.any(|word| LOCK_WORDS.contains(&word))
             && !DATABASE_LOCKS.iter().any(|database| text.contains(database))
@@ -55,6 +55,7 @@ mod tests {
             ("(lvmlockd)", StorageLock),
             ("The lease is held by host 3.", StorageLock),
             ("Instances with backups cannot be moved", Backups),
+            ("Instance has backups", Backups),
             (r#"Instance is busy running a "start" operation"#, Busy),
             ("Custom block volumes cannot have a path defined", Other),
             ("Failed to release the device: it is blocked by the clock", Other),

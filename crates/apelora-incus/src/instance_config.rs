@@ -29,8 +29,10 @@ pub struct InstanceConfig {
     pub autostart_delay: Duration,
     /// `boot.host_shutdown_timeout`: how long the instance may take to shut down.
     pub shutdown_timeout: Option<Duration>,
-    /// `volatile.cluster.group`: the cluster group that the instance was placed in.
+    /// `volatile.cluster.group`: the cluster group that the instance was placed in. A placement group overrides it.
     pub cluster_group: Option<String>,
+    /// `placement.group`: the name of a placement group of LXD, in the instance's project.
+    pub placement_group: Option<String>,
     /// `limits.memory.hugepages`: a virtual machine takes its memory from the huge page pool.
     pub hugepages: bool,
     /// `security.protection.start`: Incus refuses every start.
@@ -236,6 +238,8 @@ struct Settings {
     hugepages: Option<String>,
     #[serde(rename = "migration.stateful")]
     migration_stateful: Option<String>,
+    #[serde(rename = "placement.group")]
+    placement_group: Option<String>,
     #[serde(rename = "raw.lxc")]
     raw_lxc: Option<String>,
     #[serde(rename = "raw.qemu")]
@@ -281,6 +285,7 @@ impl RawConfig {
             settings.raw_qmp_post_start,
             settings.raw_qemu_scriptlet,
         ];
+        let placement_group = non_empty(settings.placement_group);
         Ok(Some(InstanceConfig {
             architecture: self.architecture,
             ephemeral: self.ephemeral,
@@ -288,7 +293,8 @@ impl RawConfig {
             autostart_priority: settings.autostart_priority.and_then(|p| p.parse().ok()).unwrap_or(0),
             autostart_delay: seconds(settings.autostart_delay).unwrap_or_default(),
             shutdown_timeout: seconds(settings.shutdown_timeout),
-            cluster_group: non_empty(settings.cluster_group),
+            cluster_group: non_empty(settings.cluster_group).filter(|_| placement_group.is_none()),
+            placement_group,
             hugepages: is_true(settings.hugepages.as_deref()),
             start_protected: is_true(settings.start_protected.as_deref()),
             stateful: self.stateful.unwrap_or(false),

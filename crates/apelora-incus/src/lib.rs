@@ -1,7 +1,8 @@
 //! An Incus client with only the calls that setup, fencing and recovery need.
 //!
 //! It is written for Incus 6.0 and 7.0, over HTTPS or the server's Unix socket. `tests/data/incus/README.md`
-//! documents the answers and how they were recorded. The tests of this crate use the recordings.
+//! documents the answers and how they were recorded. The tests of this crate use the recordings. LXD speaks
+//! nearly the same protocol; `tests/data/lxd/README.md` has the differences.
 //!
 //! # Requests
 //!
@@ -20,11 +21,14 @@
 //! | [`Client::network_uses_kernel`] | `GET /1.0/networks/{name}?project={project}` | 8 MiB |
 //! | [`Client::subscribe`] | `GET /1.0/events?type=lifecycle&all-projects=true`, a WebSocket | 1 MiB an event |
 //! | [`Client::projects`] | `GET /1.0/projects?recursion=1` | 8 MiB |
+//! | [`Client::placement_group`] | `GET /1.0/placement-groups/{name}?project={project}` | 8 MiB |
 //! | [`Client::move_instance`], [`Client::live_migrate`] | `POST /1.0/instances/{name}?project={project}&target={member}` | 1 MiB |
 //! | [`Client::start_instance`], [`Client::stop_instance`] | `PUT /1.0/instances/{name}/state?project={project}` with `start`, `stop` | 1 MiB |
 //! | [`Client::keep_wanted`] | `PATCH /1.0/instances/{name}?project={project}` with `volatile.last_state.power` | 1 MiB |
+//! | [`Client::keep_cluster_group`] | the same with `volatile.cluster.group`, if the instance lacks that | 1 MiB |
 //! | [`Client::evacuate`], [`Client::restore`] | `POST /1.0/cluster/members/{name}/state` with `evacuate`, `restore` | 1 MiB |
 //! | [`Client::trust_certificate`], [`Client::redeem_token`] | `POST /1.0/certificates` | 1 MiB |
+//! | [`Client::redeem_identity_token`] | `POST /1.0/auth/identities/tls` | 1 MiB |
 //! | [`Client::wait`] | `GET {operation}/wait?timeout={seconds}`, `GET {operation}` | 1 MiB |
 //!
 //! The client cannot send other requests: it never kills or deletes anything, and sets no other key. Apelora evacuates
@@ -72,6 +76,7 @@ mod instance_list;
 mod member;
 mod network;
 mod operation;
+mod placement_group;
 mod project;
 mod request;
 mod resources;
@@ -91,6 +96,7 @@ pub use instance_config::{Autostart, InstanceConfig};
 pub use instance_list::InstanceList;
 pub use member::{Member, MemberResources};
 pub use operation::{OperationId, OperationOutcome};
+pub use placement_group::PlacementPolicy;
 pub use project::Project;
 pub use resources::MemberMemory;
 pub use server::{HealingSetting, ServerInfo, View};

@@ -33,14 +33,17 @@ pub(crate) enum ApiRequest<'a> {
     Network { project: Option<&'a str>, name: &'a str },
     Events,
     Projects,
+    PlacementGroup { project: &'a str, name: &'a str },
     Move { project: &'a str, name: &'a str, target: &'a str, live: bool },
     Start { project: &'a str, name: &'a str, stateful: bool },
     Stop { project: &'a str, name: &'a str, seconds: u64 },
     KeepWanted { project: &'a str, name: &'a str },
+    SetClusterGroup { project: &'a str, name: &'a str, group: &'a str },
     Evacuate { member: &'a str },
     Restore { member: &'a str },
     Trust { name: &'a str, certificate: &'a str },
-    Redeem { token: &'a str },
+    Redeem { field: &'a str, token: &'a str },
+    RedeemIdentity { token: &'a str },
     Operation(&'a OperationId),
     Wait { operation: &'a OperationId, seconds: u64 },
 }
@@ -49,9 +52,9 @@ impl ApiRequest<'_> {
     pub(crate) fn method(self) -> Method {
         match self {
             Self::Move { .. } | Self::Evacuate { .. } | Self::Restore { .. } => Method::Post,
-            Self::Trust { .. } | Self::Redeem { .. } => Method::Post,
+            Self::Trust { .. } | Self::Redeem { .. } | Self::RedeemIdentity { .. } => Method::Post,
             Self::Start { .. } | Self::Stop { .. } => Method::Put,
-            Self::KeepWanted { .. } => Method::Patch,
+            Self::KeepWanted { .. } | Self::SetClusterGroup { .. } => Method::Patch,
             _ => Method::Get,
         }
     }
@@ -72,6 +75,7 @@ impl ApiRequest<'_> {
             | Self::CustomVolume { .. }
             | Self::Network { .. }
             | Self::Projects
+            | Self::PlacementGroup { .. }
             | Self::Hardware { .. } => 8 * MIB,
             _ => MIB,
         }
@@ -105,12 +109,16 @@ impl ApiRequest<'_> {
                 format!(r#"{{"action":"stop","timeout":{},"force":false}}"#, seconds.max(1))
             }
             Self::KeepWanted { .. } => r#"{"config":{"volatile.last_state.power":"RUNNING"}}"#.to_owned(),
+            Self::SetClusterGroup { group, .. } => {
+                json!({"config": {"volatile.cluster.group": group}}).to_string()
+            }
             Self::Evacuate { .. } => r#"{"action":"evacuate"}"#.to_owned(),
             Self::Restore { .. } => r#"{"action":"restore"}"#.to_owned(),
             Self::Trust { name, certificate } => {
                 json!({"type": "client", "name": name, "certificate": certificate}).to_string()
             }
-            Self::Redeem { token } => json!({"type": "client", "trust_token": token}).to_string(),
+            Self::Redeem { field, token } => json!({"type": "client", field: token}).to_string(),
+            Self::RedeemIdentity { token } => json!({"trust_token": token}).to_string(),
             _ => return Ok(request),
         };
         Ok(request.header(CONTENT_TYPE, HeaderValue::from_static("application/json")).body(body))
@@ -132,8 +140,13 @@ impl ApiRequest<'_> {
                 project.map_or(Ok(()), |project| check_name("project", project))?;
                 check_name("network", name)
             }
+            Self::PlacementGroup { project, name } => {
+                check_name("project", project)?;
+                check_name("placement group", name)
+            }
             Self::Instance { project, name }
             | Self::KeepWanted { project, name }
+            | Self::SetClusterGroup { project, name, .. }
             | Self::Start { project, name, .. }
             | Self::Stop { project, name, .. } => {
                 check_name("project", project)?;
@@ -157,7 +170,9 @@ impl ApiRequest<'_> {
             }
             Self::Hardware { member } => format!("/1.0/resources?target={}", encode(member)),
             Self::Instances => "/1.0/instances?recursion=1&all-projects=true".to_owned(),
-            Self::Instance { project, name } | Self::KeepWanted { project, name } => {
+            Self::Instance { project, name }
+            | Self::KeepWanted { project, name }
+            | Self::SetClusterGroup { project, name, .. } => {
                 format!("/1.0/instances/{}?project={}", encode(name), encode(project))
             }
             Self::Pools { project: None } => "/1.0/storage-pools?recursion=1".to_owned(),
@@ -174,6 +189,9 @@ impl ApiRequest<'_> {
             }
             Self::Events => "/1.0/events?type=lifecycle&all-projects=true".to_owned(),
             Self::Projects => "/1.0/projects?recursion=1".to_owned(),
+            Self::PlacementGroup { project, name } => {
+                format!("/1.0/placement-groups/{}?project={}", encode(name), encode(project))
+            }
             Self::Move { project, name, target, .. } => {
                 let (name, project, target) = (encode(name), encode(project), encode(target));
                 format!("/1.0/instances/{name}?project={project}&target={target}")
@@ -182,6 +200,7 @@ impl ApiRequest<'_> {
                 format!("/1.0/instances/{}/state?project={}", encode(name), encode(project))
             }
             Self::Trust { .. } | Self::Redeem { .. } => "/1.0/certificates".to_owned(),
+            Self::RedeemIdentity { .. } => "/1.0/auth/identities/tls".to_owned(),
             Self::Operation(operation) => operation.as_str().to_owned(),
             Self::Wait { operation, seconds } => format!("{operation}/wait?timeout={seconds}"),
         }

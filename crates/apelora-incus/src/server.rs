@@ -22,6 +22,8 @@ pub struct ServerInfo {
     pub name: String,
     /// The daemon's version.
     pub version: String,
+    /// Whether the daemon is LXD.
+    pub is_lxd: bool,
     /// Whether the daemon belongs to a cluster.
     pub clustered: bool,
     /// The CPU architectures that the daemon supports.
@@ -90,6 +92,7 @@ pub(crate) struct CertificateField {
 
 #[derive(Deserialize)]
 struct Environment {
+    server: Option<String>,
     server_name: String,
     server_version: String,
     server_clustered: bool,
@@ -151,6 +154,7 @@ impl TryFrom<RawServer> for ServerInfo {
         Ok(Self {
             name: environment.server_name,
             version: environment.server_version,
+            is_lxd: environment.server.as_deref() == Some("lxd"),
             clustered: environment.server_clustered,
             architectures: environment.architectures,
             certificate_fingerprint: environment.certificate_fingerprint,

@@ -3,25 +3,34 @@
 //! The finding is stored with the member, so it shows whether or not a worker leads.
 
 use apelora_api::{Finding, Level, MAY_RUN_TWICE};
+use apelora_fencing::Product;
 use apelora_fencing::foreign_text::quotable;
 use apelora_fencing::stored_rows::DoubleRun;
 
-use crate::facts::{Facts, Server};
+use crate::facts::{Facts, LeaderView, Server};
 use crate::findings::finding;
 use crate::text::Names;
 
 pub(crate) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
+    let is_old_lxd =
+        matches!(&facts.watch, LeaderView::Current(leading) if leading.product == Product::OldLxd);
     let describe = |server: &Server<'_>| {
         let (name, found) = (server.name, server.double_run?);
         let cause = match found.has_kept_running {
             true => "counted as off, but its uptime shows that it kept running",
+            false if is_old_lxd => "counted as off and is back, and LXD 5.0 cannot show that it has rebooted",
             false => "counted as off and is back, and its uptime cannot be read",
+        };
+        let remedy = match is_old_lxd {
+            true => format!(
+                "Run `uptime` on {name}, and reboot it unless that shows a boot since the failure. Then"
+            ),
+            false => format!("Reboot {name} or switch it off now. If you are sure that no copy runs there"),
         };
         let instances: Names = labels(found).collect();
         let sentence = format!(
             "{name} {cause}. It may still run {instances}, which {} moved away, and two copies destroy their data. \
-             Reboot {name} or switch it off now. If you are sure that no copy runs there: `apelora member dismiss \
-             {name}`.",
+             {remedy}: `apelora member dismiss {name}`.",
             instances.pick("was", "were")
         );
         let draft = finding(MAY_RUN_TWICE, Level::Down, sentence).about(&Names::from_iter([name]));

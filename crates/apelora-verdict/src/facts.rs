@@ -10,7 +10,7 @@ use apelora_fencing::status::{AwayInstances, InstanceStatus, MapStatus, MemberSt
 use apelora_fencing::stored_rows::DoubleRun;
 use apelora_fencing::wait::Wait;
 use apelora_fencing::worker_report::WorkerReport;
-use apelora_fencing::{MemberName, ProofKind, ReasonCode};
+use apelora_fencing::{MemberName, Product, ProofKind, ReasonCode};
 
 use crate::instances::is_restarting;
 
@@ -61,6 +61,8 @@ pub struct CurrentPass<'a> {
     pub lease_problems: &'a [String],
     /// Why the leader cannot use the roster of the network lease, with the remedy.
     pub roster_problem: Option<&'a str>,
+    /// The program that runs the cluster.
+    pub product: Product,
 }
 
 /// What is known about one member.

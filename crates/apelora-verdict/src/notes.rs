@@ -3,9 +3,11 @@
 use std::net::IpAddr;
 
 use apelora_api::{Activity, Finding, INSTANCES_AWAY, Level};
+use apelora_fencing::Product;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::forecast::Gap;
 use apelora_fencing::foreign_text::quotable;
+use apelora_fencing::product::OLD_LXD_LIMITS;
 use apelora_fencing::status::Health;
 
 use crate::facts::{CurrentPass, Facts, Server};
@@ -30,7 +32,7 @@ pub(crate) fn about_cluster(
         .chain(facts.members().filter_map(instances_away))
         .chain(facts.members().filter_map(former_node))
         .chain(unbound(facts))
-        .chain(gaps(facts))
+        .chain(gaps(facts, leading.product))
         .chain(unknown_database(leading))
         .chain(storage_leases(leading))
         .chain(immovable(facts, placed))
@@ -85,8 +87,12 @@ fn health(server: &Server<'_>) -> Option<Draft> {
 }
 
 /// Says what members do not tell about themselves, and which safeguard that costs.
-fn gaps(facts: &Facts<'_>) -> Vec<Draft> {
+fn gaps(facts: &Facts<'_>, product: Product) -> Vec<Draft> {
+    let client = product.command();
     let describe = |gap: Gap| {
+        if gap == Gap::Uptime && product == Product::OldLxd {
+            return Some(finding("uptime_unreadable", Level::Protected, OLD_LXD_LIMITS.to_owned()));
+        }
         let has_gap = |server: &&Server<'_>| {
             let forecast = server.status.and_then(|status| status.forecast.as_ref());
             forecast.is_some_and(|forecast| forecast.gaps.iter().any(|own| *own == gap))
@@ -98,7 +104,9 @@ fn gaps(facts: &Facts<'_>) -> Vec<Draft> {
         let report = names.pick("reports", "report");
         let cause = match gap {
             Gap::UuidMissing => format!("{names} {report} no hardware UUID"),
-            Gap::UuidRefused => format!("Incus does not let the worker read the hardware UUID of {names}"),
+            Gap::UuidRefused => {
+                format!("{} does not let the worker read the hardware UUID of {names}", product.name())
+            }
             Gap::UuidCloned => format!("{names} {report} a hardware UUID that another server reports too"),
             Gap::UuidUnreadable => format!("The hardware UUID of {names} cannot be read"),
             Gap::Uptime => {
@@ -106,7 +114,7 @@ fn gaps(facts: &Facts<'_>) -> Vec<Draft> {
                     "The uptime of {names} cannot be read, so a reboot goes unnoticed: a shutdown lock lasts its full \
                      time, and after a recovery you are asked whether instances run twice."
                 );
-                let command = format!("incus cluster info {}", names.first());
+                let command = format!("{client} cluster info {}", names.first());
                 return Some(
                     finding("uptime_unreadable", Level::Protected, sentence)
                         .about(&names)
@@ -119,7 +127,9 @@ fn gaps(facts: &Facts<'_>) -> Vec<Draft> {
                      virtual machine may fail to start there."
                 );
                 let note = finding("memory_unreadable", Level::Protected, sentence).about(&names);
-                return Some(note.with_command(format!("incus info --resources --target {}", names.first())));
+                return Some(
+                    note.with_command(format!("{client} info --resources --target {}", names.first())),
+                );
             }
         };
         let sentence = format!(

@@ -22,7 +22,7 @@ use crate::{hosts, valves, ways};
 const JUST_BACK: &str = "A server has only just come back, so that may pass.";
 const WHEN_BACK: &str = "That may pass when all servers are back in service.";
 const OR_BMC: &str = "Or add its BMC with `apelora bmc add`.";
-const OR_LEASE: &str = "On Ceph, `apelora network-lease enable` protects servers without a BMC.";
+const OR_LEASE: &str = " On Ceph, `apelora network-lease enable` protects servers without a BMC.";
 
 /// Why a member is not protected.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -394,7 +394,10 @@ impl Cause {
                 Some(format!("apelora bmc check {member}")),
             ),
             Self::Doubt(Doubt::InventoryStale) => person(
-                "Look at Incus and at the worker's log, which says what cannot be read.",
+                &format!(
+                    "Look at {} and at the worker's log, which says what cannot be read.",
+                    context.leading.product.name()
+                ),
                 Some(format!("apelora member show {member}")),
             ),
             Self::Doubt(Doubt::MayBeSwapped) => person(
@@ -504,6 +507,7 @@ fn refusal_remedy(reason: ReasonCode, member: &str, context: &RemedyContext<'_>)
     use ReasonCode as R;
     let (away, map) = (&context.away, context.leading.map);
     let check = || Some(format!("apelora bmc check {member}"));
+    let or_lease = if context.leading.product.is_incus() { OR_LEASE } else { "" };
     let own_remedy = reason.remedy().replace("MEMBER", member);
     Some(match reason {
         R::NotMinority | R::ViewDisagrees | R::FailureDomain if !away.is_empty() => {
@@ -532,12 +536,12 @@ fn refusal_remedy(reason: ReasonCode, member: &str, context: &RemedyContext<'_>)
         ),
         R::NotMapped if map.condition == MapCondition::None => Remedy::Person(
             format!(
-                "There is no BMC map. `apelora setup` makes one, and `apelora bmc add` fills it. {OR_LEASE}"
+                "There is no BMC map. `apelora setup` makes one, and `apelora bmc add` fills it.{or_lease}"
             ),
             Some("apelora setup".into()),
         ),
         R::NotMapped => Remedy::Person(
-            format!("Add its BMC on the worker's host. {OR_LEASE}"),
+            format!("Add its BMC on the worker's host.{or_lease}"),
             Some("apelora bmc add".into()),
         ),
         R::SecretMissing => {

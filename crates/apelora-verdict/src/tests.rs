@@ -2,8 +2,10 @@
 
 mod first_glance;
 mod hosts;
+mod lxd;
 mod network_lease;
 
+use apelora_fencing::Product;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::forecast::Forecast;
@@ -31,6 +33,7 @@ struct Cluster {
     shared: Option<apelora_sharing::Shared>,
     lease_problems: Vec<String>,
     roster_problem: Option<&'static str>,
+    product: Product,
 }
 
 const NAMES: [&str; 4] = ["s1", "s2", "s3", "s4"];
@@ -132,6 +135,7 @@ impl Cluster {
             shared: None,
             lease_problems: Vec::new(),
             roster_problem: None,
+            product: Product::Incus,
         }
     }
 
@@ -194,6 +198,7 @@ impl Cluster {
                 map: &map,
                 lease_problems: &self.lease_problems,
                 roster_problem: self.roster_problem,
+                product: self.product,
             })),
             servers: servers.collect(),
             workers: self.workers.iter().collect(),
@@ -462,6 +467,7 @@ fn a_short_gap_in_the_leader_s_view_wakes_nobody() {
             map: &map,
             lease_problems: &[],
             roster_problem: None,
+            product: Product::Incus,
         })
     };
     for (watch, needs_person) in

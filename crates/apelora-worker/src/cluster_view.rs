@@ -11,8 +11,8 @@ use apelora_fencing::cluster_view::{
     SecondView, ViewError,
 };
 use apelora_fencing::ids::ClusterId;
-use apelora_fencing::{BootTime, MemberName};
-use apelora_incus::{HealingSetting, Member};
+use apelora_fencing::{BootTime, MemberName, Product};
+use apelora_incus::{HealingSetting, Member, ServerInfo};
 
 /// The failure domain to use if a member has none configured.
 const DEFAULT_FAILURE_DOMAIN: &str = "default";
@@ -38,6 +38,8 @@ pub(crate) struct ClusterReading {
     pub(crate) connection: NewConnection,
     /// The member that this worker runs on, if it runs on one.
     pub(crate) own_host: Option<MemberName>,
+    /// The program that has answered.
+    pub(crate) product: Option<Product>,
 }
 
 impl ClusterReading {
@@ -53,6 +55,7 @@ impl ClusterReading {
             former_ids: Vec::new(),
             connection: NewConnection::Fails,
             own_host: None,
+            product: None,
         }
     }
 }
@@ -93,6 +96,12 @@ pub(crate) fn from_incus(
         _ => None,
     };
     ClusterView::new(requested_at, answer.server.name.as_str().into(), leader, members)
+}
+
+/// The program that has answered as `server`.
+#[must_use]
+pub fn product(server: &ServerInfo) -> Product {
+    Product::new(server.is_lxd, &server.version)
 }
 
 /// Returns why `name` cannot be the name of an Incus member; `None` if it is valid.

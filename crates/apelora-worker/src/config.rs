@@ -78,7 +78,7 @@ pub struct IncusConfig {
     /// To prepare a certificate rotation, the file may also contain the new certificate. The worker reads it
     /// again in every pass. If no file is set, the system's root certificates are used.
     pub server_cert: Option<PathBuf>,
-    /// The folder of this host's Incus daemon, `/var/lib/incus`. It need not exist.
+    /// The folder of this host's Incus or LXD daemon, such as `/var/lib/incus`. It need not exist.
     pub daemon_folder: Option<PathBuf>,
     /// The folder in which the worker remembers the certificates that it has followed.
     pub state_folder: Option<PathBuf>,
@@ -271,7 +271,7 @@ impl IncusConfig {
             }
         };
         if identity.is_none() && endpoints.iter().any(|e| !matches!(e, Endpoint::Unix(_))) {
-            let problem = "an https endpoint needs a client certificate and its key; trust it with `incus config trust add-certificate`";
+            let problem = "an https endpoint needs a client certificate and its key; trust it with `incus config trust add-certificate` (LXD: `lxc config trust add`)";
             return Err(invalid("APELORA_INCUS_CLIENT_CERT", problem));
         }
         let trust = ClusterTrust::load(self).map_err(|e| invalid("APELORA_INCUS_SERVER_CERT", e))?;

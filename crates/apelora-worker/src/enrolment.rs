@@ -13,13 +13,18 @@ use serde::Deserialize;
 use tokio::time::Instant;
 
 use crate::cluster_trust::ClusterTrust;
+pub use crate::cluster_view::product;
 use crate::config::IncusConfig;
 
 /// The name of the certificate in Incus' trust store.
 pub const CERTIFICATE_NAME: &str = "apelora-worker";
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What `incus config trust add` prints. It admits one certificate.
+/// The commands that print a [`Token`].
+pub const TOKEN_COMMANDS: &str =
+    "`incus config trust add apelora` (LXD: `lxc config trust add --name apelora`)";
+
+/// What `incus config trust add`, `lxc config trust add` or `lxc auth identity create` prints. It admits one certificate.
 #[derive(Deserialize)]
 pub struct Token {
     #[serde(skip)]
@@ -27,6 +32,9 @@ pub struct Token {
     /// The digest of the cluster's certificate.
     fingerprint: String,
     addresses: Vec<String>,
+    /// The kind of LXD's identity that the token is for. It is empty for a plain certificate.
+    #[serde(default, rename = "type")]
+    identity: String,
 }
 
 /// A cluster that trusts the worker.
@@ -45,9 +53,8 @@ impl Token {
     pub fn parse(text: &str) -> Result<Self, String> {
         let word = text.split_whitespace().next_back().unwrap_or_default();
         let json = BASE64_STANDARD.decode(word).unwrap_or_default();
-        let token = serde_json::from_slice::<Self>(&json).map_err(|_| {
-            "this is no token; give the whole last line of `incus config trust add apelora`".to_owned()
-        })?;
+        let token = serde_json::from_slice::<Self>(&json)
+            .map_err(|_| format!("this is no token; give the whole last line of {TOKEN_COMMANDS}"))?;
         Ok(Self { text: word.to_owned(), ..token })
     }
 }
@@ -118,7 +125,10 @@ async fn enrol_at(client: &Client, certificate: &str, token: Option<&Token>) -> 
     if let Some(token) = token {
         match client.server(deadline()).await {
             Err(error) if error.refusal() == Some(RefusalKind::Untrusted) => {
-                client.redeem_token(&token.text, deadline()).await?;
+                match token.identity.is_empty() {
+                    true => client.redeem_token(&token.text, deadline()).await?,
+                    false => client.redeem_identity_token(&token.text, deadline()).await?,
+                }
             }
             answer => drop(answer?),
         }
@@ -142,5 +152,8 @@ mod tests {
         for wrong in ["", "hunter2", &text[..text.len() - 8]] {
             assert!(Token::parse(wrong).err().unwrap().starts_with("this is no token"));
         }
+        assert_eq!(token.identity, "");
+        let identity = json.replace("\"secret\"", r#""type":"Client certificate (pending)","secret""#);
+        assert_ne!(Token::parse(&BASE64_STANDARD.encode(identity)).unwrap().identity, "");
     }
 }

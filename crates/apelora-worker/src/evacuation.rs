@@ -5,13 +5,14 @@
 
 use std::time::Duration;
 
-use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
+use apelora_fencing::{MemberName, Product};
 use apelora_http::Endpoint;
-use apelora_incus::{Client, IncusError, Member, OperationOutcome, RefusalKind};
+use apelora_incus::{Client, IncusError, Member, OperationOutcome, RefusalKind, View};
 use futures_util::future::{BoxFuture, FutureExt as _, select_ok};
 use tokio::time::Instant;
 
+use crate::cluster_view::product;
 use crate::config::{ClusterAccess, IncusConfig, WorkerError};
 
 /// Time limit for reading the member list.
@@ -55,7 +56,7 @@ pub enum EvacuationError {
     /// The client certificate does not allow the operation.
     #[error(
         "the certificate of APELORA_INCUS_CLIENT_CERT is restricted to projects, and may neither evacuate nor restore a \
-         member: do it on a member of the cluster, with `incus cluster {0}`"
+         member: do it on a member of the cluster, with `incus cluster {0}` (LXD: `lxc`)"
     )]
     Restricted(String),
     /// The cluster has no such member.
@@ -81,28 +82,31 @@ pub enum EvacuationError {
         text: String,
     },
     /// The cluster did not report whether the operation succeeded.
-    #[error("the cluster does not say how it ended: look with `incus cluster list`, and repeat this")]
+    #[error(
+        "the cluster does not say how it ended: look with `incus cluster list` (LXD: `lxc`), and repeat this"
+    )]
     Unknown,
 }
 
 /// Checks that a member runs, before it is locked for an evacuation. Changes nothing.
 ///
-/// Returns the members to which Incus may move its instances. An evacuated member needs no check and has none.
+/// Returns the program that runs the cluster, and the members to which it may move the instances. An evacuated member
+/// needs no check and has none.
 ///
 /// # Errors
 /// Fails with [`EvacuationError::Silent`] if the member does not answer, and if the cluster cannot be asked.
 pub fn check_before_lock<'a>(
     incus: &'a IncusConfig,
     member: &'a MemberName,
-) -> BoxFuture<'a, Result<Vec<MemberName>, EvacuationError>> {
+) -> BoxFuture<'a, Result<(Product, Vec<MemberName>), EvacuationError>> {
     Box::pin(async move {
         let access = incus.access()?;
-        let (client, members) = read_members(&access, Instant::now() + VIEW_TIMEOUT).await?;
+        let (client, View { server, members }) = read_members(&access, Instant::now() + VIEW_TIMEOUT).await?;
         let listed = find(&members, member)?;
         let is_running = match ListedStatus::from_name(&listed.status) {
             ListedStatus::Offline => false,
             ListedStatus::Online | ListedStatus::Blocked => answers(&access, &client, listed).await,
-            _ => return Ok(Vec::new()),
+            _ => return Ok((product(&server), Vec::new())),
         };
         if !is_running {
             return Err(EvacuationError::Silent(member.clone()));
@@ -112,7 +116,10 @@ pub fn check_before_lock<'a>(
                 && ListedStatus::from_name(&other.status).is_alive()
                 && other.scheduler.as_deref() != Some("manual")
         };
-        Ok(members.iter().filter(is_target).map(|other| other.name.as_str().into()).collect())
+        Ok((
+            product(&server),
+            members.iter().filter(is_target).map(|other| other.name.as_str().into()).collect(),
+        ))
     })
 }
 
@@ -144,19 +151,16 @@ pub fn evacuate<'a>(
     deadline: Instant,
 ) -> BoxFuture<'a, Result<EvacuationOutcome, EvacuationError>> {
     Box::pin(async move {
-        let (client, members) = read_members(&incus.access()?, deadline).await?;
+        let (client, View { members, .. }) = read_members(&incus.access()?, deadline).await?;
         apply(&client, member, action, &find(&members, member)?.status, deadline).await
     })
 }
 
 /// Reads the member list from the endpoint that answers first. Returns it with that endpoint's client.
-async fn read_members(
-    access: &ClusterAccess,
-    deadline: Instant,
-) -> Result<(Client, Vec<Member>), IncusError> {
+async fn read_members(access: &ClusterAccess, deadline: Instant) -> Result<(Client, View), IncusError> {
     let read = |client: Client| async move {
         let view = client.view(deadline.min(Instant::now() + VIEW_TIMEOUT)).await?;
-        Ok::<_, IncusError>((client, view.members))
+        Ok::<_, IncusError>((client, view))
     };
     Ok(select_ok(access.clients().await.into_iter().map(|client| read(client).boxed())).await?.0)
 }

@@ -15,6 +15,7 @@ pub mod enrolment;
 pub mod evacuation;
 mod hardware_health;
 mod health;
+mod instance_groups;
 mod iso_volumes;
 mod leadership;
 mod metrics;

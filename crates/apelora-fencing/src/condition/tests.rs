@@ -128,6 +128,7 @@ impl MemberCase {
             verdict.findings[0].refusal = self.refusal;
         }
         let situation = Situation {
+            product: Product::Incus,
             world: &self.world,
             facts: &self.world.members[3],
             verdict: &verdict,

@@ -23,6 +23,7 @@ impl Situation {
         let cluster = MoveBackCluster {
             statuses: ["s1", "s2", "s3", "s4"].map(|member| (member.into(), "Online".to_owned())).into(),
             uptime: Some(Duration::from_secs(100)),
+            lacks_uptimes: false,
             groups: vec!["default".to_owned()],
             instances: BTreeMap::new(),
         };
@@ -233,4 +234,24 @@ fn an_instance_returns_although_its_first_target_failed_before_the_start() {
     situation.restart("a", ("s1", "s2"), RestartStep::Done, 300);
     situation.place("a", "s2");
     assert_eq!(situation.summary(), "a Restart from s2");
+}
+
+#[test]
+fn a_strict_placement_group_is_not_broken_by_a_return() {
+    use crate::restart_plan::GroupRule::{CompactStrict, SpreadPermissive, SpreadStrict, Unknown};
+    for (rule, peer, expected) in [
+        (SpreadStrict, None, "a Restart from s1, b placement_group"),
+        (SpreadStrict, Some("s3"), "a placement_group, b placement_group"),
+        (SpreadPermissive, Some("s3"), "a Restart from s1, b Restart from s1"),
+        (CompactStrict, None, "a Restart from s1, b Restart from s1"),
+        (CompactStrict, Some("s1"), "a placement_group, b placement_group"),
+        (Unknown, None, "a placement_group, b placement_group"),
+    ] {
+        let mut situation = Situation::new(&["a", "b"]);
+        peer.into_iter().for_each(|member| situation.place("peer", member));
+        for instance in ["a", "b"].into_iter().chain(peer.map(|_| "peer")) {
+            situation.settings(instance).placement_group = Some(PlacementGroup::new("p", "g", rule));
+        }
+        assert_eq!(situation.summary(), expected, "{rule:?} {peer:?}");
+    }
 }

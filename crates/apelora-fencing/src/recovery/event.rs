@@ -191,8 +191,15 @@ pub enum RecoveryEffect {
     AuditTakeover(LockTakeover),
     /// Tell sanlock that this lease is dead.
     DeclareDead(LockTakeover),
-    /// Ask the cluster to move the instance to this member, and wait for the result.
-    Move(RestartKey, MemberName),
+    /// Ask the cluster to move the instance, and wait for the result.
+    Move {
+        /// The restart.
+        key: RestartKey,
+        /// The member that gets the instance.
+        target: MemberName,
+        /// The cluster group that the instance must still have afterwards.
+        group: Option<String>,
+    },
     /// Ask the cluster to start the instance, and wait for the result.
     Start {
         /// The restart.

@@ -96,9 +96,9 @@ impl Recovery {
         let (read_at, capacity) = self.capacity.latest.as_ref()?;
         let measured_at = read_at.earlier(capacity.memory_age);
         let counts = self.inventory.counts();
+        let is_left = |member: &MemberName| Some(member) != failed && supervisor.member(member).is_up();
         let mut targets = Targets::new(capacity, |member| {
-            (Some(member) != failed && supervisor.member(member).is_up())
-                .then(|| counts.get(member).copied().unwrap_or(0))
+            is_left(member).then(|| counts.get(member).copied().unwrap_or(0))
         });
         for (key, Restart { row, ended_at, .. }) in &self.restarts {
             let is_uncounted =
@@ -108,6 +108,19 @@ impl Recovery {
             {
                 targets.reserve(target, settings);
             }
+        }
+        for (id, entry) in self.inventory.entries() {
+            let Some(group) = entry.settings.as_ref().and_then(|it| it.placement_group.as_ref()) else {
+                continue;
+            };
+            let member = match self.restarts_of(id).find(|(_, restart)| !restart.row.step.is_final()) {
+                Some((key, restart)) => restart.row.target.as_ref().filter(|_| !replanned.contains(key)),
+                None => entry.member(),
+            };
+            member
+                .filter(|member| is_left(member))
+                .into_iter()
+                .for_each(|member| targets.count_in_group(group, member));
         }
         Some(targets)
     }

@@ -282,7 +282,11 @@ impl Recovery {
                 }
                 (Pending::Locate(cx.next_ticket()), RecoveryEffect::Locate(key.clone()))
             }
-            Next::Move(target) => (Pending::Move, RecoveryEffect::Move(key.clone(), target)),
+            Next::Move(target) => {
+                let group =
+                    self.inventory.settings(&key.instance).and_then(|settings| settings.group.clone());
+                (Pending::Move, RecoveryEffect::Move { key: key.clone(), target, group })
+            }
             Next::Start => {
                 let stateful =
                     self.inventory.settings(&key.instance).is_some_and(|settings| settings.stateful);

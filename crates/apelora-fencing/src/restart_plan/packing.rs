@@ -8,11 +8,15 @@
 //! A member whose BMC reports Warning or Critical is chosen only if no healthier member has the memory left.
 //! One that fails starts is chosen only if the instance fits nowhere else.
 //!
+//! A strict placement group limits the choice. A permissive one decides among the members that have the memory left.
+//!
 //! If a virtual machine does not fit, the ones before it are rearranged to make room.
 
 use std::cmp::Reverse;
 
-use super::{FreeMemory, Instance, MemberCapacity, Request};
+use super::{
+    FreeMemory, GroupCounts, GroupRule, Instance, MemberCapacity, PlacementGroup, Request, StayReason,
+};
 use crate::status::Health;
 
 /// The memory booked for a running instance without a limit, so that such instances are spread too.
@@ -92,60 +96,125 @@ impl Room {
     }
 
     /// Orders rooms by preference for `demand`; the greatest is the best.
-    fn rank(&self, demand: &Demand) -> impl Ord + use<> {
+    fn rank(&self, demand: &Demand, group_preference: isize) -> impl Ord + use<> {
         let left = self.free.map(|free| i128::from(free.ordinary) - i128::from(self.booked.expected));
         let has_enough = left.map(|left| left >= i128::from(demand.expected));
-        (!self.fails_starts, has_enough, Reverse(self.health), left, Reverse(self.booked.instances))
+        (
+            !self.fails_starts,
+            has_enough,
+            group_preference,
+            Reverse(self.health),
+            left,
+            Reverse(self.booked.instances),
+        )
+    }
+}
+
+/// What the members have, and what a plan has added so far. Members and rooms have the same indices.
+#[derive(Clone)]
+pub(super) struct Bookings<'a> {
+    pub(super) members: &'a [&'a MemberCapacity],
+    pub(super) rooms: Vec<Room>,
+    pub(super) group_counts: GroupCounts,
+}
+
+impl Bookings<'_> {
+    fn do_groups_allow(&self, unit: &Unit<'_>, room: usize) -> bool {
+        unit.groups.iter().all(|group| self.group_counts.allows(group, &self.members[room].member))
+    }
+
+    fn fits(&self, unit: &Unit<'_>, room: usize) -> bool {
+        self.rooms[room].fits(&unit.demand) && self.do_groups_allow(unit, room)
+    }
+
+    fn group_preference(&self, unit: &Unit<'_>, room: usize) -> isize {
+        unit.groups.iter().map(|group| self.group_counts.preference(group, &self.members[room].member)).sum()
+    }
+
+    fn rank(&self, unit: &Unit<'_>, room: usize) -> impl Ord + use<> {
+        self.rooms[room].rank(&unit.demand, self.group_preference(unit, room))
+    }
+
+    /// Returns the room as it was before, for [`Self::cancel`].
+    fn book(&mut self, unit: &Unit<'_>, room: usize) -> Room {
+        let before = self.rooms[room];
+        self.rooms[room].book(&unit.demand);
+        unit.groups.iter().for_each(|group| self.group_counts.add(group, &self.members[room].member));
+        before
+    }
+
+    fn cancel(&mut self, unit: &Unit<'_>, room: usize, before: Room) {
+        self.rooms[room] = before;
+        unit.groups.iter().for_each(|group| self.group_counts.remove(group, &self.members[room].member));
     }
 }
 
 /// Instances that must all go to the same member.
 #[derive(Debug)]
-pub(super) struct Unit {
+pub(super) struct Unit<'a> {
     demand: Demand,
     priority: i64,
+    /// The placement group of each instance that has one.
+    groups: Vec<&'a PlacementGroup>,
     /// The indices of the rooms that the instances may go to, and fit into before any other unit is placed.
     ///
     /// Rooms only get fuller, so the others need not be looked at in each step of a search.
     candidates: Vec<usize>,
 }
 
-impl Unit {
-    pub(super) fn new(requests: &[&Request<'_>], mut candidates: Vec<usize>, rooms: &[Room]) -> Self {
+impl<'a> Unit<'a> {
+    pub(super) fn new(requests: &[&Request<'a>], mut candidates: Vec<usize>, rooms: &[Room]) -> Self {
         let demands = requests.iter().map(|request| Demand::of(request.instance, request.start));
         let demand = demands.fold(Demand::default(), Demand::plus);
         candidates.retain(|index| rooms[*index].fits(&demand));
         let priority = requests.iter().map(|request| request.instance.priority).max().unwrap_or(0);
-        Self { demand, priority, candidates }
+        let groups =
+            requests.iter().filter_map(|request| request.instance.placement_group.as_ref()).collect();
+        Self { demand, priority, groups, candidates }
     }
 
     /// Returns the first of [`Self::fitting`], without sorting the others.
-    fn best(&self, rooms: &[Room]) -> Option<usize> {
-        let fitting = self.candidates.iter().copied().filter(|index| rooms[*index].fits(&self.demand));
-        fitting.min_by_key(|index| Reverse(rooms[*index].rank(&self.demand)))
+    fn best(&self, bookings: &Bookings<'_>) -> Option<usize> {
+        let fitting = self.candidates.iter().copied().filter(|room| bookings.fits(self, *room));
+        fitting.min_by_key(|room| Reverse(bookings.rank(self, *room)))
     }
 
     /// Returns the candidates that have enough room, the best one first.
-    fn fitting(&self, rooms: &[Room]) -> Vec<usize> {
+    fn fitting(&self, bookings: &Bookings<'_>) -> Vec<usize> {
         let mut fitting = self.candidates.clone();
-        fitting.retain(|index| rooms[*index].fits(&self.demand));
-        fitting.sort_by_key(|index| Reverse(rooms[*index].rank(&self.demand)));
+        fitting.retain(|room| bookings.fits(self, *room));
+        fitting.sort_by_key(|room| Reverse(bookings.rank(self, *room)));
         fitting
+    }
+
+    /// Why the unit has found no place among `bookings`.
+    fn reason_to_stay(&self, bookings: &Bookings<'_>) -> StayReason {
+        let is_spread = self.groups.iter().any(|group| group.rule == GroupRule::SpreadStrict);
+        let is_barred = |room: &usize| !bookings.do_groups_allow(self, *room);
+        // More memory would help a compact group.
+        match is_spread && !self.candidates.is_empty() && self.candidates.iter().all(is_barred) {
+            true => StayReason::PlacementGroup,
+            false => StayReason::NoRoom,
+        }
     }
 }
 
-/// Returns the index of each unit's room; `None` for a unit that fits nowhere.
-pub(super) fn place(units: &[Unit], empty_rooms: &[Room], mut steps: u32) -> Vec<Option<usize>> {
+/// Returns the index of each unit's room, or why it has none.
+pub(super) fn place(
+    units: &[Unit<'_>],
+    empty: &Bookings<'_>,
+    mut steps: u32,
+) -> Vec<Result<usize, StayReason>> {
     let mut order: Vec<_> = (0..units.len()).collect();
     order.sort_by_key(|index| {
         let Unit { demand, priority, .. } = &units[*index];
         Reverse((demand.required_total() > 0, *priority, demand.required_total(), demand.expected))
     });
-    let (mut rooms, mut targets) = (empty_rooms.to_vec(), vec![None; units.len()]);
+    let (mut bookings, mut targets) = (empty.clone(), vec![None; units.len()]);
     for index in order {
         let unit = &units[index];
-        if let Some(room) = unit.best(&rooms) {
-            rooms[room].book(&unit.demand);
+        if let Some(room) = unit.best(&bookings) {
+            bookings.book(unit, room);
             targets[index] = Some(room);
             continue;
         }
@@ -156,41 +225,42 @@ pub(super) fn place(units: &[Unit], empty_rooms: &[Room], mut steps: u32) -> Vec
             (0..units.len()).filter(|other| *other == index || targets[*other].is_some()).collect();
         all.sort_by_key(|other| Reverse(units[*other].demand.required_total()));
         let mut search =
-            Search { units, rooms: empty_rooms.to_vec(), targets: targets.clone(), steps: &mut steps };
+            Search { units, bookings: empty.clone(), targets: targets.clone(), steps: &mut steps };
         if search.place_all(&all) {
-            (rooms, targets) = (search.rooms, search.targets);
+            (bookings, targets) = (search.bookings, search.targets);
         }
     }
-    targets
+    units.iter().zip(targets).map(|(unit, room)| room.ok_or_else(|| unit.reason_to_stay(&bookings))).collect()
 }
 
 /// A depth-first search for an arrangement in which all units fit.
-struct Search<'a> {
-    units: &'a [Unit],
-    rooms: Vec<Room>,
+struct Search<'a, 'b> {
+    units: &'a [Unit<'a>],
+    bookings: Bookings<'b>,
     targets: Vec<Option<usize>>,
     /// How many more placements may be tried.
     steps: &'a mut u32,
 }
 
-impl Search<'_> {
+impl Search<'_, '_> {
     fn place_all(&mut self, indices: &[usize]) -> bool {
         let Some((&index, rest)) = indices.split_first() else { return true };
         let unit = &self.units[index];
         // Among equally healthy members, the fullest first: that leaves the largest gaps for the others.
-        let mut fitting = unit.fitting(&self.rooms);
+        let mut fitting = unit.fitting(&self.bookings);
         fitting.reverse();
-        fitting.sort_by_key(|room| self.rooms[*room].health);
+        fitting.sort_by_key(|room| {
+            (Reverse(self.bookings.group_preference(unit, *room)), self.bookings.rooms[*room].health)
+        });
         for room in fitting {
             let Some(steps) = self.steps.checked_sub(1) else { return false };
             *self.steps = steps;
-            let before = self.rooms[room];
-            self.rooms[room].book(&unit.demand);
+            let before = self.bookings.book(unit, room);
             self.targets[index] = Some(room);
             if self.place_all(rest) {
                 return true;
             }
-            self.rooms[room] = before;
+            self.bookings.cancel(unit, room, before);
         }
         false
     }

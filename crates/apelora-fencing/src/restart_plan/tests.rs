@@ -250,3 +250,82 @@ fn instances_that_share_volumes_move_or_stay_together() {
     all[0].local_device = true;
     assert_eq!(plan(&all, &members), ["local_device", "shared_volume", "shared_volume", "s2"]);
 }
+
+fn in_group(rule: GroupRule, instance: Instance) -> Instance {
+    Instance { placement_group: Some(PlacementGroup::new("default", "g", rule)), ..instance }
+}
+
+/// Plans `instances` of one placement group, whose other instances are on the members `peers`.
+fn plan_group(
+    rule: GroupRule,
+    instances: &[Instance],
+    members: &[MemberCapacity],
+    peers: &[&str],
+) -> Vec<String> {
+    let capacity = capacity(members);
+    let mut targets = targets(&capacity);
+    for peer in peers {
+        targets.count_in_group(&PlacementGroup::new("default", "g", rule), &(*peer).into());
+    }
+    outcomes(targets, &Vec::from_iter(instances.iter().map(|instance| in_group(rule, instance.clone()))))
+}
+
+#[test]
+fn a_placement_group_decides_before_the_free_memory() {
+    use GroupRule::{CompactPermissive, CompactStrict, SpreadPermissive, SpreadStrict, Unknown};
+    let held = MemberCapacity { in_maintenance: true, ..member("s4", 64) };
+    let members = [member("s2", 64), member("s3", 16), held];
+    let cases: [(GroupRule, &[&str], [&str; 2]); 10] = [
+        (SpreadStrict, &[], ["s2", "s3"]),
+        (SpreadStrict, &["s2"], ["s3", "placement_group"]),
+        (SpreadStrict, &["s2", "s3"], ["placement_group"; 2]),
+        (SpreadPermissive, &["s2", "s2", "s3"], ["s3", "s2"]),
+        (CompactStrict, &[], ["s2"; 2]),
+        (CompactStrict, &["s2", "s3", "s3"], ["s3"; 2]),
+        (CompactStrict, &["s4"], ["placement_group"; 2]),
+        (CompactPermissive, &["s3"], ["s3"; 2]),
+        (CompactPermissive, &["s4"], ["s2"; 2]),
+        (Unknown, &[], ["unknown_placement_group"; 2]),
+    ];
+    for (rule, peers, expected) in cases {
+        assert_eq!(
+            plan_group(rule, &[container("a"), container("b")], &members, peers),
+            expected,
+            "{rule:?} {peers:?}"
+        );
+    }
+}
+
+#[test]
+fn only_a_permissive_group_is_split_for_lack_of_room() {
+    let (vms, members) = ([vm("a", 6), vm("b", 6)], [member("s2", 8), member("s3", 7)]);
+    assert_eq!(plan_group(GroupRule::CompactStrict, &vms, &members, &[]), ["s2", "no_room"]);
+    assert_eq!(plan_group(GroupRule::CompactPermissive, &vms, &members, &[]), ["s2", "s3"]);
+}
+
+#[test]
+fn other_machines_are_rearranged_to_keep_a_strict_group_together() {
+    let first = Instance { priority: 1, ..vm("first", 3) };
+    let instances = [
+        first,
+        in_group(GroupRule::CompactStrict, vm("a", 4)),
+        in_group(GroupRule::CompactStrict, vm("b", 4)),
+    ];
+    assert_eq!(plan(&instances, &[member("s2", 8), member("s3", 7)]), ["s3", "s2", "s2"]);
+}
+
+#[test]
+fn groups_of_the_same_name_in_two_projects_are_unrelated() {
+    let capacity = capacity(&[member("s2", 8)]);
+    let mut targets = targets(&capacity);
+    targets.count_in_group(&PlacementGroup::new("shop", "g", GroupRule::SpreadStrict), &"s2".into());
+    assert_eq!(outcomes(targets, &[in_group(GroupRule::SpreadStrict, container("a"))]), ["s2"]);
+}
+
+#[test]
+fn a_policy_or_rigor_that_is_not_known_makes_the_rule_unknown() {
+    assert_eq!(GroupRule::from_settings("compact", "permissive"), GroupRule::CompactPermissive);
+    for (policy, rigor) in [("spread", ""), ("scatter", "strict"), ("", "")] {
+        assert_eq!(GroupRule::from_settings(policy, rigor), GroupRule::Unknown);
+    }
+}

@@ -17,7 +17,7 @@ use crate::recovery::InstanceId;
 use crate::stored_rows::{RecordStatus, StoredState};
 use crate::time::millis;
 use crate::write::{AuditAction, AuditRow, RecordOutcome};
-use crate::{BootTime, MemberName, OpenEnum, ReasonCode, RecordId, Recovery, Supervisor};
+use crate::{BootTime, MemberName, OpenEnum, Product, ReasonCode, RecordId, Recovery, Supervisor};
 
 /// What a pass has read only for people. It affects no decision.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +28,8 @@ pub struct PassNotes {
     pub map_warnings: Vec<String>,
     /// The maintenance entries that forbid switching members off.
     pub power_locks: BTreeMap<MemberName, PowerLock>,
+    /// The program that has answered; `None` if none has.
+    pub product: Option<Product>,
 }
 
 /// What a reading of a BMC shows.
@@ -75,7 +77,8 @@ impl StatusBuilder {
             SecondView::Available(second) => Some(second.responder().clone()),
             SecondView::Missing => None,
         };
-        (self.map, self.notes) = (pass.map.clone(), notes);
+        let product = notes.product.or(self.notes.product);
+        (self.map, self.notes) = (pass.map.clone(), PassNotes { product, ..notes });
         if let Some(stored) = &pass.stored {
             self.stored.clone_from(stored);
         }
@@ -176,6 +179,7 @@ impl StatusBuilder {
             lease_problems: supervisor.lease_problems(),
             roster_problem: None,
             capacity: recovery.capacity().cloned(),
+            product: self.notes.product.unwrap_or_default(),
         }
     }
 
@@ -219,6 +223,7 @@ impl StatusBuilder {
             check: check.as_ref(),
             lock: self.notes.power_locks.get(name),
             dry_run,
+            product: self.notes.product.unwrap_or_default(),
             now: wall_clock,
         };
         let (condition, is_flapping) = (situation.condition(), situation.is_flapping());

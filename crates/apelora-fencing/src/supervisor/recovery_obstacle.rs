@@ -82,7 +82,7 @@ impl fmt::Display for Obstacle {
                  that it is off, then confirm that once more",
             ),
             Self::Healing(Healing::On) => f.write_str(
-                "the cluster's own healing is on; switch it off with `incus config set cluster.healing_threshold=0`",
+                "the cluster's own healing is on; switch it off with `incus config set cluster.healing_threshold=0` (LXD: `lxc`)",
             ),
             Self::Healing(_) => f.write_str(
                 "the cluster's healing setting cannot be read; let the worker's certificate read the server's configuration. \

@@ -8,6 +8,7 @@ mod calls;
 mod hardware;
 mod hostile;
 mod instances;
+mod lxd;
 mod peer;
 mod placement;
 mod recordings;

@@ -9,6 +9,7 @@ use crate::incus::envelope::Answer;
 use crate::incus::event::InstanceName;
 use crate::incus::instance::{Instance, ObservedState};
 use crate::incus::lifecycle::SWITCHING_PROTOCOLS;
+use crate::incus::lxd::CLUSTER_GROUP;
 use crate::incus::machine::{Daemon, Machine, Os};
 use crate::incus::operation::{IncusOperation, OperationKind};
 use crate::incus::request::{Call, Caller};
@@ -163,7 +164,11 @@ impl ClusterState {
             ("PATCH", ["instances", name]) => {
                 let index = self.require_instance(request, name, projects.as_deref(), now)?;
                 self.check_forwarding(request.member, self.location(index), now)?;
-                // No other key of the configuration can be changed here.
+                // No other keys of the configuration can be changed here.
+                let group = request.call.body["config"][CLUSTER_GROUP].as_str();
+                if let Some((instance, group)) = self.instances.get_mut(index).zip(group) {
+                    instance.plan.config.insert(CLUSTER_GROUP.to_owned(), group.to_owned());
+                }
                 let state = request.call.body["config"]["volatile.last_state.power"].as_str();
                 if let Some((instance, state)) = self.instances.get_mut(index).zip(state) {
                     instance.was_running = state == "RUNNING";
@@ -191,6 +196,15 @@ impl ClusterState {
             ("GET", ["projects"]) => {
                 self.require_database(request, QueryKind::Other, now)?;
                 Ok(Answer::sync(&self.projects_json(projects.as_deref(), request.call.recursion())).into())
+            }
+            ("GET", ["placement-groups", name]) if self.plan.is_lxd => {
+                require_project(projects.as_deref(), request.call.project())?;
+                self.require_database(request, QueryKind::Other, now)?;
+                find_named(
+                    &self.placement_groups_json(request.call.project()),
+                    name,
+                    "Placement group not found",
+                )
             }
             ("GET", ["networks"]) => {
                 require_project(projects.as_deref(), request.call.project())?;
@@ -438,10 +452,17 @@ impl ClusterState {
             return refuse("Instance must be stopped to be moved statelessly");
         }
         self.check_target(instance, target, restricted)?;
-        if instance.plan.backup {
-            return refuse("Instances with backups cannot be moved");
+        let (has_backup, instance, to) = (instance.plan.backup, instance.name(), target);
+        if self.plan.is_lxd {
+            self.instances[index].plan.config.remove(CLUSTER_GROUP);
         }
-        let (instance, to) = (instance.name(), target);
+        if has_backup {
+            return refuse(if self.plan.is_lxd {
+                "Instance has backups"
+            } else {
+                "Instances with backups cannot be moved"
+            });
+        }
         let action = if runs {
             OperationKind::LiveMove { instance, to }
         } else {

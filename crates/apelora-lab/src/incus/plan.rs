@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::incus::instance_plan::InstancePlan;
+use crate::incus::lxd::PlacementGroupPlan;
 
 /// The description of a cluster.
 #[derive(Debug, Clone)]
@@ -38,6 +39,10 @@ pub struct ClusterPlan {
     pub reports_drivers: bool,
     /// Whether a restricted certificate may list the storage pools, as it may since Incus 6.0.6.
     pub restricted_lists_pools: bool,
+    /// Whether the cluster answers as LXD 6.9 does, where that differs.
+    pub is_lxd: bool,
+    /// LXD's placement groups.
+    pub placement_groups: Vec<PlacementGroupPlan>,
 }
 
 impl ClusterPlan {
@@ -64,6 +69,8 @@ impl ClusterPlan {
             offline_message: OfflineMessage::Nanoseconds,
             reports_drivers: true,
             restricted_lists_pools: false,
+            is_lxd: false,
+            placement_groups: Vec::new(),
         }
     }
 }

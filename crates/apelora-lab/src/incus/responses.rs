@@ -107,6 +107,7 @@ impl ClusterState {
         let Some(machine) = self.machines.get(observer) else { return Value::Null };
         body["config"] = if restricted { json!({}) } else { self.config(machine) };
         let environment = &mut body["environment"];
+        self.name_lxd(environment);
         environment["addresses"] = json!([machine.address]);
         environment["certificate"] = self.certificate.0.as_str().into();
         environment["certificate_fingerprint"] = self.certificate.1.as_str().into();

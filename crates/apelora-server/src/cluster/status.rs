@@ -103,6 +103,7 @@ impl ClusterSnapshot {
                 map: &report.map,
                 lease_problems: &report.lease_problems,
                 roster_problem: report.roster_problem.as_deref(),
+                product: report.product,
             }),
             _ if self.is_in_doubt() => LeaderView::Unknown(self.leader().sentence),
             _ if self.is_taking_over() => LeaderView::Changing(self.leader().sentence),

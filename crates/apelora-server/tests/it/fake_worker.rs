@@ -214,6 +214,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
             is_left_stopped: false,
         }];
         let situation = Situation {
+            product: apelora_fencing::Product::Incus,
             world: &world,
             facts,
             verdict: decision.verdict(&member.member).unwrap(),
@@ -244,6 +245,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
     StatusDocument {
         lease_problems: Vec::new(),
         roster_problem: None,
+        product: apelora_fencing::Product::Incus,
         capacity: None,
         worker: WORKER.to_owned(),
         dry_run: false,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use apelora_fencing::ids::MemberName;
 use apelora_fencing::network_lease::ValveGap;
-use apelora_fencing::restart_plan::{Evacuate, Instance};
+use apelora_fencing::restart_plan::{Evacuate, Instance, PlacementGroup};
 use sea_query::{Expr, ExprTrait, OnConflict, Order, Query};
 use serde_json::{Value, json};
 
@@ -46,6 +46,8 @@ fn instance_json(instance: &Instance) -> Value {
         "delay": instance.delay.as_secs(),
         "stateful": instance.stateful,
         "group": instance.group,
+        "placement_group": instance.placement_group.as_ref().map(|group| &group.id),
+        "placement_rule": instance.placement_group.as_ref().map(|group| <&str>::from(group.rule)),
         "volumes": instance.volumes,
         // Programs for schema 8 cannot read an instance without these.
         "ephemeral": false,
@@ -80,6 +82,10 @@ fn parse_instance(member: &MemberName, value: &Value) -> Option<Instance> {
         delay: Duration::from_secs(value["delay"].as_u64().unwrap_or(0)),
         stateful: value["stateful"].as_bool().unwrap_or(false),
         group: value["group"].as_str().map(str::to_owned),
+        placement_group: value["placement_group"].as_str().map(|id| PlacementGroup {
+            id: id.to_owned(),
+            rule: value["placement_rule"].as_str().and_then(|rule| rule.parse().ok()).unwrap_or_default(),
+        }),
         volumes: volumes.filter_map(Value::as_str).map(str::to_owned).collect(),
     })
 }

@@ -282,6 +282,7 @@ fn a_closed_valve_calls_a_person_at_once() {
         map: &map,
         lease_problems: &[],
         roster_problem: None,
+        product: Product::Incus,
     });
     let status = cluster.judge(Some(blind), verdict);
     let codes: Vec<_> = status.findings.iter().map(|finding| finding.code.as_str()).collect();

@@ -21,6 +21,7 @@ fn answer(responder: &str, members: Vec<Member>) -> View {
     let server = ServerInfo {
         name: responder.into(),
         version: "6.0.4".into(),
+        is_lxd: false,
         clustered: true,
         architectures: vec!["x86_64".into()],
         certificate_fingerprint: String::new(),

@@ -1,4 +1,4 @@
-//! The cluster's pools, bridges and projects, which decide whether an instance can run on another member.
+//! The cluster's pools, bridges, projects and placement groups, which decide whether an instance can run on another member.
 
 mod reader;
 mod valve_gap;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use apelora_fencing::network_lease::ValveGap;
 use apelora_fencing::recovery::{InstanceId, InstanceState, ListedInstance, Listing};
-use apelora_fencing::restart_plan::{Evacuate, Instance};
+use apelora_fencing::restart_plan::{Evacuate, GroupRule, Instance, PlacementGroup};
 use apelora_incus::{InstanceConfig, InstanceList, Pool};
 use tokio::time::Instant;
 
@@ -63,6 +63,8 @@ struct Catalog {
     bridges: BTreeMap<String, Result<bool, String>>,
     /// Whether a network is known to send through the host's kernel. It is missing until a request has ended.
     networks: BTreeMap<NetworkKey, bool>,
+    /// The rule of each placement group, by project and name. It is missing until a request has ended.
+    placement_rules: BTreeMap<(String, String), GroupRule>,
     /// Whether raw settings count as harmless.
     is_lab: bool,
     /// The projects that use the custom volumes of the project `default`.
@@ -154,6 +156,7 @@ impl Catalog {
             stateful: config.stateful,
             evacuate: Evacuate::from_setting(config.evacuate.as_deref()),
             group: config.cluster_group.clone(),
+            placement_group: self.placement_group(&instance.project, config)?,
             shared_storage,
             volumes: self.exclusive_volumes(&instance.project, config),
             local_device: config.has_local_device(&bridges),
@@ -162,6 +165,18 @@ impl Catalog {
             hugepages: config.hugepages,
             awaits_start: false,
         })
+    }
+
+    fn placement_group(
+        &self,
+        project: &str,
+        config: &InstanceConfig,
+    ) -> Result<Option<PlacementGroup>, String> {
+        let Some(name) = &config.placement_group else { return Ok(None) };
+        match self.placement_rules.get(&(project.to_owned(), name.clone())) {
+            Some(rule) => Ok(Some(PlacementGroup::new(project, name, *rule))),
+            None => Err(format!("its placement group {name} has not been read yet")),
+        }
     }
 
     /// Returns the managed bridges among those that decide whether an instance moves.

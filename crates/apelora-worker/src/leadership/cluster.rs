@@ -213,7 +213,18 @@ impl IncusCluster {
         let cluster = lists.first().map(|list| ClusterId(list.server.certificate_fingerprint.clone()));
         let former_ids = cluster.as_ref().map(|cluster| trust.former_ids(&cluster.0)).unwrap_or_default();
         let shutdown_timeout = lists.iter().filter_map(|list| list.server.shutdown_timeout).max();
-        ClusterReading { view, second, healing, shutdown_timeout, cluster, former_ids, connection, own_host }
+        let product = lists.first().map(|list| cluster_view::product(&list.server));
+        ClusterReading {
+            view,
+            second,
+            healing,
+            shutdown_timeout,
+            cluster,
+            former_ids,
+            connection,
+            own_host,
+            product,
+        }
     }
 
     /// Asks endpoints for the member list until two running members have answered.

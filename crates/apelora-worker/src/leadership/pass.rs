@@ -44,8 +44,17 @@ pub(super) async fn read_pass(
     request: ReportRequest,
     leader_loop: LoopSender,
 ) {
-    let ClusterReading { view, second, healing, shutdown_timeout, cluster, former_ids, connection, own_host } =
-        read_cluster(&*context.cluster, &context.clock).await;
+    let ClusterReading {
+        view,
+        second,
+        healing,
+        shutdown_timeout,
+        cluster,
+        former_ids,
+        connection,
+        own_host,
+        product,
+    } = read_cluster(&*context.cluster, &context.clock).await;
     let reports = match &view {
         Ok(view) => context.cluster.member_reports(&context.clock, view, &request).await,
         Err(_) => {
@@ -90,7 +99,7 @@ pub(super) async fn read_pass(
         stranded: std::collections::BTreeSet::new(),
         fresh_id,
     };
-    let notes = PassNotes { map_problem, map_warnings, power_locks };
+    let notes = PassNotes { map_problem, map_warnings, power_locks, product };
     let reading = PassReading { pass, database_problem, notes, network_lease, own_host };
     leader_loop.send(LoopMessage::PassRead(Box::new(reading)));
 }

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::reading::is_running;
 use super::{MoveBack, ReturnOutcome, read_deadline};
+use crate::instance_groups::keep_cluster_group;
 
 /// Time limit for the cluster to accept a request.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -72,11 +73,17 @@ impl MoveBack {
         {
             return vec![ReturnOutcome::Failed(format!("{why}; it was not touched")); batch.len()];
         }
-        match self.move_all(batch).await {
+        let outcomes = match self.move_all(batch).await {
             Ok(()) => vec![ReturnOutcome::Returned; batch.len()],
             Err(BatchError::InProgress(why)) => vec![ReturnOutcome::NeedsPerson(why); batch.len()],
             Err(BatchError::Failed(why)) => self.put_back(batch, &why).await,
+        };
+        for planned in batch {
+            if let Some(group) = &planned.settings.cluster_group {
+                keep_cluster_group(self.client(), &planned.instance, group).await;
+            }
         }
+        outcomes
     }
 
     /// Checks that the members and instances are still as the plan found them.

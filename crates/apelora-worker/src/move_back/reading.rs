@@ -7,17 +7,21 @@ use apelora_fencing::move_back::{
     self, CurrentInstance, MoveBackCluster, MoveBackHistory, MoveBackPlan, MoveSettings, is_working,
 };
 use apelora_fencing::recovery::InstanceId;
+use apelora_fencing::restart_plan::PlacementGroup;
 use apelora_incus::{IncusError, Instance, InstanceConfig, Pool, Project};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::{MoveBack, MoveBackError, read_deadline};
 use crate::background_read::slow_read_deadline;
+use crate::instance_groups;
 use crate::iso_volumes::{AttachedVolume, possible_isos};
 use crate::restricted::or_hidden;
 
 /// Time limit for listing all instances. Listing takes 30 s or more while another member is down.
 const INSTANCES_TIMEOUT: Duration = Duration::from_secs(45);
+/// The code with which LXD 5.0 refuses to tell an uptime.
+const NOT_IMPLEMENTED: u64 = 501;
 
 impl MoveBack {
     /// Reads the cluster and makes the plan. `history` must have been read just now.
@@ -40,8 +44,10 @@ impl MoveBack {
                 members.into_iter().find(|m| m.name == self.member.as_str() && is_working(&m.status))
             {
                 let elapsed = history_read_at.elapsed();
-                let uptime = self.client().uptime(&member.name, slow_read_deadline()).await.ok();
-                cluster.uptime = uptime.map(|uptime| uptime.saturating_sub(elapsed));
+                let uptime = self.client().uptime(&member.name, slow_read_deadline()).await;
+                cluster.lacks_uptimes =
+                    uptime.as_ref().is_err_and(|error| error.code() == Some(NOT_IMPLEMENTED));
+                cluster.uptime = uptime.ok().map(|uptime| uptime.saturating_sub(elapsed));
                 cluster.groups = member.groups;
                 cluster.instances = self.read_instances().await?;
             }
@@ -67,10 +73,17 @@ impl MoveBack {
                 isos.insert(volume);
             }
         }
+        let mut groups = BTreeMap::new();
+        for (project, name) in instance_groups::placement_groups(&instances) {
+            let rule = instance_groups::read_rule(client, &project, &name).await?;
+            groups.insert((project.clone(), name.clone()), PlacementGroup::new(&project, &name, rule));
+        }
         let convert = |instance: &Instance| {
             let project = projects.iter().find(|project| project.name == instance.project);
-            let settings =
-                instance.config.as_ref().map(|config| settings(instance, config, project, &pools, &isos));
+            let settings = instance
+                .config
+                .as_ref()
+                .map(|config| settings(instance, config, project, &pools, &isos, &groups));
             let current = CurrentInstance {
                 location: instance.location.as_str().into(),
                 running: is_running(instance),
@@ -102,6 +115,7 @@ fn settings(
     project: Option<&Project>,
     pools: &[Pool],
     isos: &BTreeSet<AttachedVolume>,
+    placement_groups: &BTreeMap<(String, String), PlacementGroup>,
 ) -> MoveSettings {
     let is_iso =
         |pool: &str, volume: &str| isos.contains(&AttachedVolume::new(&instance.project, pool, volume));
@@ -116,6 +130,10 @@ fn settings(
         delay: config.autostart_delay,
         shutdown_timeout: config.shutdown_timeout.unwrap_or_default(),
         cluster_group: config.cluster_group.clone(),
+        placement_group: config
+            .placement_group
+            .clone()
+            .and_then(|name| placement_groups.get(&(instance.project.clone(), name)).cloned()),
         allowed_groups: project.and_then(|project| project.allowed_groups.clone()),
         volumes: volumes.into_iter().map(|(pool, volume)| format!("{owner}/{pool}/{volume}")).collect(),
     }

@@ -7,8 +7,8 @@ use apelora_fencing::recovery::{InstanceId, RestartStep};
 use apelora_http::{ClientIdentity, Dial, Dialed, Dialing, Endpoint, Trust};
 use apelora_lab::https::TlsIdentity;
 use apelora_lab::incus::{
-    Cluster, ClusterPlan, EventKind, InstanceFault, InstanceName, InstancePlan, PlacementRule, PoolPlan,
-    ReportedUptime,
+    Cluster, ClusterPlan, EventKind, InstanceFault, InstanceName, InstancePlan, PlacementGroupPlan,
+    PlacementRule, PoolPlan, ReportedUptime,
 };
 use tokio::time::sleep;
 
@@ -47,7 +47,12 @@ fn live_vm(name: &str) -> InstancePlan {
 impl MoveBackLab {
     /// Starts a cluster in which a recovery took each of `instances` from `s3` to where it is.
     async fn new(instances: &[InstancePlan]) -> Self {
+        Self::with_plan(instances, |_| {}).await
+    }
+
+    async fn with_plan(instances: &[InstancePlan], configure: fn(&mut ClusterPlan)) -> Self {
         let mut plan = ClusterPlan::new(&["s2", "s1", "s3", "s4", "s5"]);
+        configure(&mut plan);
         plan.pools.extend([PoolPlan::new("fs", "cephfs"), PoolPlan::new("drbd", "linstor")]);
         plan.instances = instances.to_vec();
         let cluster = Arc::new(Cluster::start(plan).await.unwrap());
@@ -325,4 +330,19 @@ async fn a_member_that_does_not_show_a_reboot_is_refused() {
         let refused = lab.move_back.plan(&lab.history).await.unwrap_err().to_string();
         assert!(refused.contains(expected), "{refused}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn on_lxd_a_return_keeps_the_cluster_group_and_obeys_a_strict_placement_group() {
+    let spread = |name| instance(name).with_config("placement.group", "g");
+    let instances =
+        [instance("a").with_config("volatile.cluster.group", "default"), spread("b"), spread("c")];
+    let mut lab = MoveBackLab::with_plan(&instances, |plan| {
+        plan.is_lxd = true;
+        plan.placement_groups = vec![PlacementGroupPlan::new("g", "spread", "strict")];
+    })
+    .await;
+    assert_eq!(lab.plan_and_run().await, [Returned, Returned]);
+    assert_eq!(["a", "b", "c"].map(|name| lab.running_on(name).concat()), ["s3", "s3", "s1"]);
+    assert_eq!(lab.cluster.cluster_group("default", "a").unwrap().as_deref(), Some("default"));
 }

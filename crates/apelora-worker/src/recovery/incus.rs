@@ -8,6 +8,7 @@ use apelora_incus::{Client, FailureCause, IncusError, OperationId, OperationOutc
 use tokio::time::Instant;
 
 use crate::background_read::slow_read_deadline;
+use crate::instance_groups::keep_cluster_group;
 use crate::leadership::{ClusterSource, timed_read};
 
 /// Time limit for listing all instances. Incus waits 30 s for a member (tests/data/incus/README.md section 1).
@@ -51,11 +52,17 @@ pub(super) async fn move_instance(
     cluster: &dyn ClusterSource,
     id: &InstanceId,
     target: &MemberName,
+    cluster_group: Option<&str>,
 ) -> OperationResult {
     let Some(client) = cluster.client() else { return OperationResult::NotSent(NO_ENDPOINT.to_owned()) };
     let operation =
         client.move_instance(&id.project, &id.name, target.as_str(), Instant::now() + REQUEST_TIMEOUT);
-    wait(&client, operation.await, MOVE_TIMEOUT).await
+    let result = wait(&client, operation.await, MOVE_TIMEOUT).await;
+    if let (Some(group), OperationResult::Succeeded | OperationResult::Unknown(_)) = (cluster_group, &result)
+    {
+        keep_cluster_group(&client, id, group).await;
+    }
+    result
 }
 
 pub(super) async fn start(cluster: &dyn ClusterSource, id: &InstanceId, stateful: bool) -> OperationResult {

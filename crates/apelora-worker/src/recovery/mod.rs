@@ -68,8 +68,8 @@ pub(crate) async fn execute(term: LeaderTerm, reads: Arc<CapacityReads>, effect:
             let uptime = incus::uptime(cluster, &member).await;
             RecoveryEvent::UptimeRead(member, uptime)
         }
-        RecoveryEffect::Move(key, target) => {
-            let result = incus::move_instance(cluster, &key.instance, &target).await;
+        RecoveryEffect::Move { key, target, group } => {
+            let result = incus::move_instance(cluster, &key.instance, &target, group.as_deref()).await;
             RecoveryEvent::OperationEnded(key, result)
         }
         RecoveryEffect::Start { key, stateful } => {

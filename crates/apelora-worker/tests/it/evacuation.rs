@@ -104,15 +104,15 @@ async fn a_member_that_has_just_crashed_is_found_silent_before_the_cluster_notic
         EvacuationHarness::start(|plan| plan.cluster.offline_threshold = Duration::from_secs(600)).await;
     let (cluster, s1) = (work.site.cluster(), MemberName::from("s1"));
     cluster.set_member_config("s2", "scheduler.instance", "manual").unwrap();
-    assert_eq!(check_before_lock(&work.incus, &s1).await.unwrap(), ["s3".into()]);
+    assert_eq!(check_before_lock(&work.incus, &s1).await.unwrap().1, ["s3".into()]);
     // The cluster reaches a member that this host cannot verify.
     cluster.present_other_certificate("s1").unwrap();
-    assert_eq!(check_before_lock(&work.incus, &s1).await.unwrap(), ["s3".into()]);
+    assert_eq!(check_before_lock(&work.incus, &s1).await.unwrap().1, ["s3".into()]);
     cluster.crash("s3").unwrap();
     pace.set(10);
     let refused = check_before_lock(&work.incus, &"s3".into()).await.unwrap_err();
     assert!(matches!(refused, EvacuationError::Silent(_)), "{refused}");
     // Work on an evacuated server goes on while it is switched off.
     cluster.set_status("s3", Some("Evacuated")).unwrap();
-    assert_eq!(check_before_lock(&work.incus, &"s3".into()).await.unwrap(), []);
+    assert_eq!(check_before_lock(&work.incus, &"s3".into()).await.unwrap().1, []);
 }

@@ -194,7 +194,7 @@ async fn run_until_interrupted(
     tokio::select! {
         outcomes = cluster.run(plan, receiver, announce) => Ok(outcomes),
         () = signals => Err(CommandError::Failed(
-            "ended in the middle of the move named last: look with `incus list`, and start what should run".to_owned(),
+            "ended in the middle of the move named last: look with `incus list` (LXD: `lxc`), and start what should run".to_owned(),
         )),
     }
 }
@@ -245,7 +245,7 @@ fn describe(outcome: &ReturnOutcome) -> (&'static str, String) {
         ReturnOutcome::Failed(why) => ("failed", format!("FAILED: {why}")),
         ReturnOutcome::NeedsPerson(why) => (
             "needs_person",
-            format!("NEEDS YOU: {why}. Look with `incus list`, and start it if it should run"),
+            format!("NEEDS YOU: {why}. Look with `incus list` (LXD: `lxc`), and start it if it should run"),
         ),
         ReturnOutcome::Skipped => ("skipped", "not moved: the command was interrupted".to_owned()),
     }

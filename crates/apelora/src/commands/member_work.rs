@@ -7,6 +7,7 @@ use std::time::Duration;
 use apelora_client::api::{MaintenanceEntry, Member, MemberDetail, NewMaintenanceEntry, PowerLock};
 use apelora_client::{Client, ClientError};
 use apelora_fencing::MemberName;
+use apelora_fencing::Product;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::stored_rows::RecordStatus;
@@ -83,13 +84,14 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> 
     let before = api_client::block_on(client.member(&member))?;
     let node =
         before.member.node_uuid.clone().ok_or_else(|| CommandError::Failed(missing_node_message(&before)))?;
-    let held = match &incus {
+    let (product, held) = match &incus {
         Some(incus) => {
-            let targets = check_evacuation(incus, &before.member)?;
-            api_client::block_on(held_members(&client, &targets))?
+            let (product, targets) = check_evacuation(incus, &before.member)?;
+            (product, api_client::block_on(held_members(&client, &targets))?)
         }
-        None => BTreeMap::new(),
+        None => Default::default(),
     };
+    let (product, program) = (product.name(), product.command());
     let mut extra = Map::new();
     extra.extend(until.map(|until| ("until".to_owned(), Value::from(format_iso(until)))));
     // Whoever joins the work on an evacuated member may finish last, and must then bring the instances back.
@@ -115,7 +117,7 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> 
     if let Some(incus) = &incus {
         for (other, hold) in &held {
             print_message(&printable(&format!(
-                "warning: {other} {hold}. Incus knows no holds, and may move instances there. `incus cluster set {other} \
+                "warning: {other} {hold}. {product} knows no holds, and may move instances there. `{program} cluster set {other} \
                  scheduler.instance=manual` forbids that."
             )));
         }
@@ -165,7 +167,7 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> 
     if !held.is_empty() {
         let names = held.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
         let line = format!(
-            "CHECK: Incus may have moved instances to a server that is locked or held: {names}. See `incus list`."
+            "CHECK: {product} may have moved instances to a server that is locked or held: {names}. See `{program} list`."
         );
         lines.insert(2, line);
     }
@@ -186,7 +188,10 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> 
 }
 
 /// Refuses to evacuate a silent member, whose recovery the lock would stop. Returns the instances' possible targets.
-fn check_evacuation(incus: &IncusConfig, member: &Member) -> Result<Vec<MemberName>, CommandError> {
+fn check_evacuation(
+    incus: &IncusConfig,
+    member: &Member,
+) -> Result<(Product, Vec<MemberName>), CommandError> {
     let name = MemberName::from(member.name.as_str());
     let checked = if member.status == Some(ListedStatus::Offline) {
         Err(EvacuationError::Silent(name.clone()))
@@ -367,7 +372,7 @@ fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), CommandError> {
                 let error = printable(&error);
                 CommandError::Failed(format!(
                     "{text}\nIts instances were not brought back: {error}\nRepeat it with `apelora member work stop {member} \
-                     --evacuate`, or on a member of the cluster with `incus cluster restore {member}`"
+                     --evacuate`, or on a member of the cluster with `incus cluster restore {member}` (LXD: `lxc`)"
                 ))
             })? == EvacuationOutcome::Done;
             text.push_str(if restored { " Its instances are back." } else { " It was not evacuated." });

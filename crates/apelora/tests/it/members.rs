@@ -105,6 +105,7 @@ fn report(age: Duration) -> StatusDocument {
     }];
     for (member, facts) in members.iter_mut().zip(&world.members) {
         let situation = Situation {
+            product: apelora_fencing::Product::Incus,
             world: &world,
             facts,
             verdict: decision.verdict(&member.member).unwrap(),
@@ -135,6 +136,7 @@ fn report(age: Duration) -> StatusDocument {
     StatusDocument {
         lease_problems: Vec::new(),
         roster_problem: None,
+        product: apelora_fencing::Product::Incus,
         capacity: None,
         worker: "w1".to_owned(),
         dry_run: false,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use apelora_fencing::ids::Incarnation;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::proof_kind::ProofKind;
-use apelora_fencing::restart_plan::{Evacuate, Instance};
+use apelora_fencing::restart_plan::{Evacuate, GroupRule, Instance, PlacementGroup};
 use apelora_fencing::stored_rows::{RecordStatus, VoidReason};
 use apelora_fencing::write::{
     AuditAction, AuditedRefusal, Check, CheckFinding, CommitError, Committed, Contradiction, GuardValues,
@@ -61,6 +61,7 @@ pub fn instance(name: &str, member: &str) -> Instance {
         delay: Duration::from_secs(7),
         stateful: true,
         group: Some("gpu".into()),
+        placement_group: Some(PlacementGroup::new("default", "db", GroupRule::SpreadStrict)),
         volumes: vec!["shared/default/data".into()],
         memory: Some(4 << 30),
     }

@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use apelora_fencing::restart_plan::GroupRule;
 use apelora_incus::{Client, IncusError, Instance, InstanceConfig, Pool, Project};
 use futures_util::future::{BoxFuture, join_all};
 
 use super::valve_gap::{NetworkKey, deciding_networks};
 use super::{Catalog, PoolCatalog};
 use crate::background_read::{BackgroundRead, ReadPauses, RequestQueue, slow_read_deadline};
+use crate::instance_groups;
 use crate::iso_volumes::{AttachedVolume, possible_isos};
 use crate::restricted::or_hidden;
 use crate::shared_state::lock;
@@ -27,6 +29,9 @@ const NAMED_PAUSES: ReadPauses = ReadPauses {
     after_failure: Duration::from_secs(30),
     after_many_failures: Duration::from_secs(120),
 };
+/// The pauses for a placement group, whose settings can change at any time.
+const GROUP_PAUSES: ReadPauses =
+    ReadPauses { after_answer: LIST_PAUSE, after_failure: INCOMPLETE_PAUSE, after_many_failures: LIST_PAUSE };
 /// How long an answer about a bridge or a volume is kept when no instance names it any more.
 const NAMED_LIFETIME: Duration = Duration::from_secs(7200);
 /// Maximum number of concurrent requests for bridges, and for volumes.
@@ -46,6 +51,8 @@ struct CatalogReads {
     volumes: NamedReads<AttachedVolume>,
     /// Whether each network sends through the host's kernel.
     networks: NamedReads<NetworkKey>,
+    /// The rule of each placement group, by project and name.
+    placement_rules: NamedReads<(String, String), GroupRule>,
     is_lease_on: bool,
     is_lab: bool,
 }
@@ -88,11 +95,9 @@ impl SharedCatalog {
             Some((name.clone(), read.value().map(Ok).or_else(|| read.problem().map(Err))?))
         };
         let isos = reads.volumes.reads.iter().filter(|(_, read)| read.value() == Some(true));
-        let network = |(key, read): (&NetworkKey, &BackgroundRead<bool>)| {
-            Some((key.clone(), read.value().or_else(|| read.problem().map(|_| false))?))
-        };
         Catalog {
-            networks: reads.networks.reads.iter().filter_map(network).collect(),
+            networks: reads.networks.answers_or_default(),
+            placement_rules: reads.placement_rules.answers_or_default(),
             is_lab: reads.is_lab,
             storage: reads.pools.value().unwrap_or_default(),
             iso_volumes: isos.map(|(volume, _)| volume.clone()).collect(),
@@ -147,46 +152,64 @@ impl CatalogReads {
         let storage = self.pools.value().unwrap_or_default();
         let configs = instances.iter().filter_map(|instance| instance.config.as_ref());
         let bridges = configs.flat_map(|config| storage.deciding_bridges(config, attested));
-        let mut waits = self.bridges.refresh(bridges.collect(), |name| {
+        let mut waits = self.bridges.refresh(bridges.collect(), NAMED_PAUSES, |name| {
             let client = client.with_own_connection();
             async move { or_hidden(client.is_managed_bridge(&name, slow_read_deadline()).await) }
         });
         let volumes = possible_isos(instances, &Vec::from_iter(storage.pools.values().flatten()));
-        waits.extend(self.volumes.refresh(volumes, |volume| {
+        waits.extend(self.volumes.refresh(volumes, NAMED_PAUSES, |volume| {
             let client = client.with_own_connection();
             async move { volume.is_iso(&client, slow_read_deadline()).await }
         }));
         let networks = if self.is_lease_on { deciding_networks(instances) } else { BTreeSet::new() };
-        waits.extend(self.networks.refresh(networks, |(project, name)| {
+        waits.extend(self.networks.refresh(networks, NAMED_PAUSES, |(project, name)| {
             let client = client.with_own_connection();
             async move { or_hidden(client.network_uses_kernel(&project, &name, slow_read_deadline()).await) }
+        }));
+        let groups = instance_groups::placement_groups(instances);
+        waits.extend(self.placement_rules.refresh(groups, GROUP_PAUSES, |(project, name)| {
+            let client = client.with_own_connection();
+            async move { instance_groups::read_rule(&client, &project, &name).await }
         }));
         waits
     }
 }
 
-/// One answer for each of several bridges, networks or volumes.
-struct NamedReads<K> {
-    reads: BTreeMap<K, BackgroundRead<bool>>,
+/// One answer for each of several bridges, networks, volumes or placement groups.
+struct NamedReads<K, V = bool> {
+    reads: BTreeMap<K, BackgroundRead<V>>,
     queue: RequestQueue<CONCURRENT_REQUESTS>,
 }
 
-impl<K> Default for NamedReads<K> {
+impl<K, V> Default for NamedReads<K, V> {
     fn default() -> Self {
         Self { reads: BTreeMap::new(), queue: RequestQueue::default() }
     }
 }
 
-impl<K: Clone + Ord> NamedReads<K> {
+impl<K: Clone + Ord, V: Clone + Default + Send + Sync + 'static> NamedReads<K, V> {
+    /// Returns the answers so far. A name whose requests have all failed gets the default.
+    fn answers_or_default(&self) -> BTreeMap<K, V> {
+        let answer = |(key, read): (&K, &BackgroundRead<V>)| {
+            Some((key.clone(), read.value().or_else(|| read.problem().map(|_| V::default()))?))
+        };
+        self.reads.iter().filter_map(answer).collect()
+    }
+
     /// Sends the requests that are due. Returns the futures that wait for their answers.
-    fn refresh<F>(&mut self, needed: BTreeSet<K>, request: impl Fn(K) -> F) -> Vec<BoxFuture<'static, ()>>
+    fn refresh<F>(
+        &mut self,
+        needed: BTreeSet<K>,
+        pauses: ReadPauses,
+        request: impl Fn(K) -> F,
+    ) -> Vec<BoxFuture<'static, ()>>
     where
-        F: Future<Output = Result<bool, IncusError>> + Send + 'static,
+        F: Future<Output = Result<V, IncusError>> + Send + 'static,
     {
         self.reads.retain(|_, read| read.age().is_none_or(|age| age < NAMED_LIFETIME));
         let refresh = |name: K| {
             let read = self.reads.entry(name.clone()).or_default();
-            if read.is_due(NAMED_PAUSES) {
+            if read.is_due(pauses) {
                 read.start(self.queue.enqueue(request(name)));
             }
             read.wait(PATIENCE)

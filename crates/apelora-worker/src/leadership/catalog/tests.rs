@@ -48,6 +48,7 @@ fn instance(change: impl FnOnce(&mut InstanceConfig)) -> apelora_incus::Instance
         autostart_delay: Duration::ZERO,
         shutdown_timeout: None,
         cluster_group: None,
+        placement_group: None,
         hugepages: false,
         start_protected: false,
         stateful: false,

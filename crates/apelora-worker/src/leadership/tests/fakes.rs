@@ -445,6 +445,7 @@ impl FakeCluster {
             cluster: None,
             former_ids: Vec::new(),
             connection: NewConnection::Works,
+            product: None,
             own_host,
         }
     }

@@ -8,6 +8,7 @@ mod fresh_inventory;
 mod harness;
 mod incus_rules;
 mod leader_killed;
+mod lxd;
 mod memory;
 mod moved_and_not_started;
 mod network_lease;
