@@ -45,7 +45,7 @@ pub(crate) use node::{
 pub(crate) use notify::{NotifyAddArgs, NotifyCommand};
 pub(crate) use parser::{public_command, try_parse};
 pub(crate) use policy::{CallerArgs, PolicyCheckArgs, PolicyCommand};
-pub(crate) use setup::SetupArgs;
+pub(crate) use setup::{ProductName, SetupArgs};
 pub(crate) use status::{InstanceCommand, StatusArgs, SwitchArgs};
 pub(crate) use user::{LoginArgs, UserCommand, UserFileArgs};
 pub(crate) use worker::{

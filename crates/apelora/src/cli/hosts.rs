@@ -125,5 +125,7 @@ pub(crate) enum HttpsCommand {
 fn host_name(text: &str) -> Result<String, &'static str> {
     let is_name =
         !text.is_empty() && !text.contains(|c: char| c.is_whitespace() || c.is_control() || ":/".contains(c));
-    is_name.then(|| text.to_owned()).ok_or("give the name that `incus cluster list` shows")
+    is_name
+        .then(|| text.to_owned())
+        .ok_or("give the name that `incus cluster list` or `lxc cluster list` shows")
 }

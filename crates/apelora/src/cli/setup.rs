@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 /// Options of `setup`.
 #[derive(Debug, Default, Args)]
@@ -40,12 +40,22 @@ pub(crate) struct SetupArgs {
     /// File with the URL of the database, for a URL with a password
     #[arg(long, value_name = "FILE", group = "database")]
     pub(crate) database_url_file: Option<PathBuf>,
-    /// This host is no member of the cluster. TOKEN is from `incus config trust add apelora` [default: it is asked for]
+    /// This host is no member of the cluster. TOKEN is from `incus config trust add apelora` or `lxc config trust add --name apelora` [default: it is asked for]
     #[arg(long, value_name = "TOKEN", num_args = 0..=1, default_missing_value = "")]
     pub(crate) outside: Option<String>,
     /// Reach the members at these addresses [default: their addresses in the cluster]
     #[arg(long, value_name = "URL,...", value_delimiter = ',')]
     pub(crate) incus_url: Vec<String>,
+    /// The cluster to protect, if this host is in one of each [default: it is asked for]
+    #[arg(long, conflicts_with = "outside")]
+    pub(crate) product: Option<ProductName>,
+}
+
+/// The value of `--product`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ProductName {
+    Incus,
+    Lxd,
 }
 
 /// Parses the value of `--address`.

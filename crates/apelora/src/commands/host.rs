@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use apelora_fencing::Product;
 use apelora_fencing::bmc_map::BmcMap;
 use apelora_sharing::{HostReport, Role, Wish};
 use serde::Serialize;
@@ -47,17 +48,24 @@ pub(super) fn run(command: HostCommand, environment: &EnvVars) -> Result<(), Com
     let agents = Agents::new(&files, &joined)?;
     // A member that cannot be shown to be gone keeps its BMC entry.
     let gone = |names: &[String]| {
-        let members = if names.is_empty() { None } else { setup::members(&files, environment)? };
+        let members = if names.is_empty() { None } else { setup::members(&files, environment)?.1 };
         let is_gone = |name: &&String| members.as_ref().is_some_and(|members| !members.contains(name));
         Ok::<Vec<_>, CommandError>(names.iter().filter(is_gone).cloned().collect())
     };
     match command {
         HostCommand::List(output) => list(&agents, output.format),
         HostCommand::Add { name, replace, worker, output } => {
-            let members = setup::members(&files, environment)?.unwrap_or_default();
+            let (product, members) = setup::members(&files, environment)?;
+            let members = members.unwrap_or_default();
             let left = gone(replace.as_slice())?;
             check_seats(&agents, replace.iter().filter(|old| !left.contains(old)))?;
-            add(&files, &agents, (&name, &members), Wish { worker, replaces: replace }, output.format)
+            add(
+                &files,
+                &agents,
+                (&name, product, &members),
+                Wish { worker, replaces: replace },
+                output.format,
+            )
         }
         HostCommand::Remove { names, yes } => {
             let gone = gone(&names)?;
@@ -66,8 +74,9 @@ pub(super) fn run(command: HostCommand, environment: &EnvVars) -> Result<(), Com
             advice::after_removal(&joined.version, &names).iter().try_for_each(|line| print_line(line))?;
             let mut kept = names.iter().filter(|name| !gone.contains(name) && has_bmc(&files, &joined, name));
             kept.try_for_each(|name| {
+                let client = setup::members(&files, environment)?.0.command();
                 print_line(&format!(
-                    "{name} may still be in the cluster, so its BMC entry stays. After `incus cluster remove {name}`, repeat this command."
+                    "{name} may still be in the cluster, so its BMC entry stays. After `{client} cluster remove {name}`, repeat this command."
                 ))
             })
         }
@@ -143,7 +152,7 @@ fn list(agents: &Agents<'_>, format: Format) -> Result<(), CommandError> {
 fn add(
     files: &Files,
     agents: &Agents<'_>,
-    (name, members): (&str, &[String]),
+    (name, product, members): (&str, Product, &[String]),
     wish: Wish,
     format: Format,
 ) -> Result<(), CommandError> {
@@ -171,11 +180,12 @@ fn add(
                 print_message(&printable(&format!(
                     "{name} has no BMC yet: `apelora bmc add {name}` adds it."
                 )));
-                notes.extend(advice::offer(members.len()).filter(|_| !advice::is_on(version)));
+                notes.extend(advice::offer(product, members.len()).filter(|_| !advice::is_on(version)));
             }
         }
         Some(false) => print_message(&printable(&format!(
-            "The cluster has no member {name}. If the server is to be one, join it to Incus before you use the token."
+            "The cluster has no member {name}. If the server is to be one, join it to {} before you use the token.",
+            product.name()
         ))),
         _ => {}
     }

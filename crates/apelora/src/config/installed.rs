@@ -111,11 +111,6 @@ impl Installation {
         self.root.join("var/lib/apelora-agent")
     }
 
-    /// The folder of this host's Incus daemon.
-    pub(crate) fn incus_folder(&self) -> PathBuf {
-        self.root.join("var/lib/incus")
-    }
-
     /// Reads Apelora's variables from a service's environment file. The file is optional, as in the units.
     fn variables(&self, service: Service) -> io::Result<EnvVars> {
         let file = match env_file::read_file(&self.file(service.env_file()), FILE_MAX) {

@@ -13,6 +13,7 @@ use super::error::UsageError;
 use super::parse::number;
 use super::resolve::{Configuration, RawValues};
 use super::setting::{SettingSpec, settings};
+use crate::local::daemon::Daemon;
 
 settings! {
     /// Settings that only the worker reads.
@@ -194,12 +195,17 @@ impl Configuration for IncusConfig {
         }
         let is_https = |url: &String| matches!(incus_endpoint(url), Ok(Endpoint::Https(_)));
         check_certificates(values, &settings, settings.incus_url.iter().any(is_https))?;
+        let pinned = settings.incus_server_cert.as_deref();
+        let daemons =
+            values.installation.iter().flat_map(|installation| Daemon::candidates(installation, pinned));
+        // The worker must not take over the certificate of another cluster.
+        let daemon = <[Daemon; 1]>::try_from(Vec::from_iter(daemons)).ok();
         Ok(Self {
             urls: settings.incus_url,
             client_cert: settings.incus_client_cert,
             client_key: settings.incus_client_key,
             server_cert: settings.incus_server_cert,
-            daemon_folder: values.installation.as_ref().map(super::Installation::incus_folder),
+            daemon_folder: daemon.map(|[daemon]| daemon.folder),
             state_folder: values.installation.as_ref().map(super::Installation::worker_folder),
             single_view: attested.incus_single_view,
             healing_off: attested.incus_healing_off,

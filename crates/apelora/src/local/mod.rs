@@ -1,5 +1,6 @@
 //! What root's commands and the agent find and change on this host.
 
+pub(crate) mod daemon;
 pub(crate) mod files;
 pub(crate) mod mariadb;
 pub(crate) mod network;

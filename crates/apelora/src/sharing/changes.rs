@@ -160,7 +160,10 @@ pub(super) fn secrets_of(host: &str, version: &Version) -> String {
     let settings = Settings::of(version.items());
     let others = [
         (settings.get("incus_client_key").is_some(), "the worker's key for Incus"),
-        (database_of(version.items()) == Database::Replicated, "the key of the replicated database"),
+        (
+            database_of(version.items()) == Database::Replicated,
+            "the key of the replicated database (see hosts.md)",
+        ),
         (database_of(version.items()) == Database::External, "the database's URL"),
         (settings.get("keystone_password").is_some(), "the password for Keystone"),
         (version.items().contains_key(&Key::Https), "the key for HTTPS"),

@@ -2,6 +2,7 @@
 //!
 //! They never change the roster. That takes the protection from all members for a while, and can leave the lease off.
 
+use apelora_fencing::Product;
 use apelora_lease::roster::MIN_MEMBERS;
 use apelora_lease::{Phase, Roster};
 use apelora_sharing::Version;
@@ -24,8 +25,8 @@ pub(in crate::commands) fn has_seat(version: &Version, name: &str) -> bool {
 }
 
 /// Offers the lease to a cluster with so many `members`, some of which have no BMC.
-pub(in crate::commands) fn offer(members: usize) -> Option<String> {
-    (members >= MIN_MEMBERS).then(|| {
+pub(in crate::commands) fn offer(product: Product, members: usize) -> Option<String> {
+    (product.is_incus() && members >= MIN_MEMBERS).then(|| {
         format!("The network lease can protect servers without a BMC, on Ceph. Once all members have joined, run {ENABLE}.")
     })
 }
@@ -84,7 +85,8 @@ mod tests {
             assert!(removal(Phase::On, names).unwrap().contains(words), "{names:?}");
             assert_eq!(removal(Phase::Off, names), None);
         }
-        assert_eq!((offer(2), for_newcomer(&version(Phase::Off), "s5")), (None, None));
-        assert!(offer(3).is_some() && for_newcomer(&version(Phase::On), "s5").is_some());
+        assert_eq!((offer(Product::Incus, 2), for_newcomer(&version(Phase::Off), "s5")), (None, None));
+        assert_eq!(offer(Product::Lxd, 3), None);
+        assert!(offer(Product::Incus, 3).is_some() && for_newcomer(&version(Phase::On), "s5").is_some());
     }
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use apelora_client::Client;
 use apelora_client::api::Member;
+use apelora_fencing::Product;
 use apelora_fencing::condition::MemberState;
 use apelora_lease::change::{self, Facts, Step, Wanted};
 use apelora_lease::{BARRED_REBOOT, LEASE, Phase, Roster, Round, roster};
@@ -33,6 +34,7 @@ struct Run<'a> {
     environment: &'a EnvVars,
     files: Files,
     joined: Joined,
+    product: Product,
     /// The cluster's members, if they can be read.
     cluster: Option<Vec<String>>,
     /// The shared roster, as this run has found or left it.
@@ -47,6 +49,12 @@ struct Run<'a> {
 
 pub(super) fn enable(args: &NetworkLeaseArgs, environment: &EnvVars) -> Result<(), CommandError> {
     let mut run = Run::begin(environment)?;
+    if !run.product.is_incus() {
+        return Err(CommandError::escaped(
+            "the network lease needs Incus, because nothing would keep LXD from starting instances after a boot. Protect \
+             the servers by their BMCs with `apelora bmc add`",
+        ));
+    }
     let cluster = run.cluster.as_ref().ok_or_else(|| {
         CommandError::escaped(
             "this host cannot read the cluster's members; run the command where Incus answers",
@@ -167,8 +175,10 @@ impl<'a> Run<'a> {
         let files = Files::open(Installation::new(environment))?;
         Agents::refresh_own(&files)?;
         let joined = State(&files).required()?;
+        let (product, cluster) = setup::members(&files, environment)?;
         Ok(Self {
-            cluster: setup::members(&files, environment)?,
+            product,
+            cluster,
             roster: roster_of(&joined.version).map_err(CommandError::escaped)?,
             base: joined.version.number,
             made_in: joined.version.changed_in(&Key::NetworkLease),

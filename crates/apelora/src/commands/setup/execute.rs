@@ -12,7 +12,7 @@ use super::incus::{Cluster, Connection};
 use super::join_file::JoinFile;
 use super::join_token::{self, Joining};
 use super::step::{Plan, Step};
-use super::{plan, questions, say, sharing};
+use super::{plan, questions, say, sharing, systems};
 use crate::cli::SetupArgs;
 use crate::command_error::CommandError;
 use crate::commands::host::has_bmc;
@@ -41,7 +41,7 @@ pub(super) fn execute(
     environment: &EnvVars,
 ) -> Result<(), CommandError> {
     apply::check_network(&plan.steps)?;
-    announce(cluster, plan)?;
+    announce(host, cluster, plan)?;
     if args.dry_run {
         return Ok(());
     }
@@ -95,8 +95,8 @@ fn lease_advice(args: &SetupArgs, files: &Files, connection: &Connection, host: 
         let is_member = joined.host()?.incus_url.is_some();
         return advice::for_newcomer(&joined.version, &joined.name).filter(|_| is_new && is_member);
     }
-    let servers = connection.survey(host).ok()?.servers;
-    advice::offer(servers.len())
+    let Cluster { product, servers, .. } = connection.survey(host).ok()?;
+    advice::offer(product, servers.len())
         .filter(|_| servers.iter().any(|server| !has_bmc(files, &joined, &server.name)))
 }
 
@@ -109,8 +109,9 @@ fn invite_others(files: &Files, cluster: &Cluster) -> Vec<String> {
     invite().unwrap_or_else(|error| vec![format!("No other host can join this one by a token now: {error}.")])
 }
 
-fn announce(cluster: &Cluster, plan: &Plan) -> Result<(), CommandError> {
-    for line in plan::describe(cluster).iter().chain(&plan.notes) {
+fn announce(host: &Host, cluster: &Cluster, plan: &Plan) -> Result<(), CommandError> {
+    let system = systems::note(host.installation.root());
+    for line in system.iter().chain(&plan::describe(cluster)).chain(&plan.notes) {
         say("", line)?;
         print_raw("\n")?;
     }

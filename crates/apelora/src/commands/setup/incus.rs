@@ -1,27 +1,30 @@
-//! Looks at the Incus cluster, and connects the worker to it.
+//! Looks at the cluster of Incus or LXD, and connects the worker to it.
 
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs as _};
 use std::path::PathBuf;
 
+use apelora_fencing::Product;
 use apelora_worker::enrolment::{self, HealingSetting, IncusError, Member, RefusalKind, Token, View};
 use apelora_worker::{IncusConfig, incus_endpoint};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair, PKCS_ECDSA_P384_SHA384};
 use serde_json::json;
 
 use super::host::Host;
+use super::questions;
+use crate::cli::{ProductName, SetupArgs};
 use crate::command_error::CommandError;
+use crate::local::daemon::Daemon;
 use crate::local::files::{Files, Readers};
 use crate::local::settings::Settings;
 use crate::system::{host_name, single_thread_runtime};
 
-/// Where the packages of Incus put its socket, below `/`.
-const SOCKETS: [&str; 2] = ["var/lib/incus/unix.socket", "run/incus/unix.socket"];
 /// The worker asks every endpoint in every pass, and two answers are enough.
 const ENDPOINTS_MAX: usize = 5;
 
 /// The cluster as this host sees it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Cluster {
+    pub(super) product: Product,
     /// Empty until a host outside the cluster is trusted.
     pub(super) servers: Vec<Server>,
     /// The member that this host is.
@@ -48,6 +51,8 @@ pub(super) struct Server {
 
 /// How this host reaches Incus.
 pub(super) struct Connection {
+    /// The program of this host's daemon, as far as its folder shows that.
+    pub(super) product: Product,
     socket: Option<IncusConfig>,
     /// The files for HTTPS, which need not exist, and the URLs of the flag or else of the settings.
     https: IncusConfig,
@@ -67,6 +72,7 @@ impl Cluster {
         let mut servers: Vec<_> = view.members.iter().map(server).collect();
         servers.sort_by(|a, b| a.name.cmp(&b.name));
         Self {
+            product: enrolment::product(&view.server),
             servers,
             own: is_member.then(|| view.server.name.clone()),
             is_healing_on: matches!(view.server.healing, HealingSetting::On(_)),
@@ -98,20 +104,37 @@ fn are_enough(views: &[Result<View, IncusError>]) -> bool {
         .is_some_and(|first| online(first) < 2 || answers.any(|other| other.server.name != first.server.name))
 }
 
+/// Asks for the product if this host is in a cluster of each.
+fn choose_daemon(mut daemons: Vec<Daemon>, args: &SetupArgs) -> Result<Daemon, CommandError> {
+    let has_both = daemons.iter().any(|daemon| daemon.is_lxd != daemons[0].is_lxd) && args.outside.is_none();
+    let wanted = match args.product {
+        None if has_both => Some(questions::product()?),
+        given => given,
+    };
+    daemons.retain(|daemon| wanted.is_none_or(|wanted| daemon.is_lxd == (wanted == ProductName::Lxd)));
+    daemons.into_iter().next().ok_or_else(|| {
+        CommandError::usage(
+            "--product: this host is in no such cluster, or is set up for the other one; leave it out",
+        )
+    })
+}
+
 impl Connection {
-    pub(super) fn new(host: &Host, is_outside: bool, given: &[String]) -> Result<Self, CommandError> {
+    pub(super) fn new(host: &Host, args: &SetupArgs) -> Result<Self, CommandError> {
         let is_https = |url: &String| !url.starts_with("unix:") && incus_endpoint(url).is_ok();
-        let given: Vec<_> = given.iter().map(|url| url.trim().to_owned()).collect();
+        let given: Vec<_> = args.incus_url.iter().map(|url| url.trim().to_owned()).collect();
         if let Some(url) = given.iter().find(|url| !is_https(url)) {
             return Err(CommandError::usage(format_args!("--incus-url: {url:?} is not https://HOST[:PORT]")));
         }
         let named = host.settings.get("incus_url").unwrap_or_default();
         let named = named.split([',', ' ', '\n', '[', ']', '"', '\'']).map(str::to_owned).filter(is_https);
-        let mut sockets = SOCKETS.iter().map(|path| host.installation.root().join(path));
-        let socket = sockets.find(|path| !is_outside && path.exists());
         let is_pinned = host.settings.get("incus_server_cert").as_deref() != Some("system");
-        let authority = host.installation.incus_folder().join("server.ca");
+        let server_cert = is_pinned.then(|| host.path("incus_server_cert", "incus-cluster.crt"));
+        let daemon = choose_daemon(Daemon::candidates(&host.installation, server_cert.as_deref()), args)?;
+        let socket = daemon.socket.filter(|_| args.outside.is_none());
+        let authority = daemon.folder.join("server.ca");
         Ok(Self {
+            product: if daemon.is_lxd { Product::Lxd } else { Product::Incus },
             authority: (socket.is_some() && authority.exists()).then_some(authority),
             socket: socket.map(|path| IncusConfig {
                 urls: vec![format!("unix://{}", path.display())],
@@ -122,8 +145,8 @@ impl Connection {
                 urls: if given.is_empty() { named.collect() } else { given },
                 client_cert: Some(host.path("incus_client_cert", "incus-client.crt")),
                 client_key: Some(host.path("incus_client_key", "incus-client.key")),
-                server_cert: is_pinned.then(|| host.path("incus_server_cert", "incus-cluster.crt")),
-                daemon_folder: Some(host.installation.incus_folder()),
+                server_cert,
+                daemon_folder: Some(daemon.folder),
                 state_folder: Some(host.installation.worker_folder()),
                 ..IncusConfig::default()
             },
@@ -153,13 +176,13 @@ impl Connection {
     pub(super) fn survey(&self, host: &Host) -> Result<Cluster, CommandError> {
         let local = self.local_view()?.transpose().map_err(|cause| {
             CommandError::escaped(format_args!(
-                "this host is not a working member of an Incus cluster: {cause}. If the cluster is elsewhere, add --outside"
+                "this host is not a working member of an {} cluster: {cause}. If the cluster is elsewhere, add --outside", self.product.name()
             ))
         })?;
         // Files that are missing or broken are what `connect` mends.
         let remote = views(&self.https).unwrap_or_default();
         let Some(view) = local.as_ref().or_else(|| remote.iter().flatten().next()) else {
-            return Ok(Cluster { needs_token: true, ..Cluster::default() });
+            return Ok(Cluster { needs_token: true, product: self.product, ..Cluster::default() });
         };
         let is_stored = host.settings.get("incus_client_cert").is_some()
             && (!self.are_urls_given || host.settings.get("incus_url") == Some(self.https.urls.join(",")));
@@ -178,8 +201,9 @@ impl Connection {
     /// The refusal of an Incus in PKI mode, if this is one.
     fn pki_refusal(&self) -> Option<CommandError> {
         Some(CommandError::escaped(format_args!(
-            "Incus is in PKI mode, and takes only client certificates that the authority in {} has issued. Put such a \
+            "{} is in PKI mode, and takes only client certificates that the authority in {} has issued. Put such a \
              certificate into {} and its key into {}, both with the mode 0640 and the group apelora-worker",
+            self.product.name(),
             self.authority.as_ref()?.display(),
             self.https.client_cert.as_ref()?.display(),
             self.https.client_key.as_ref()?.display()
@@ -210,7 +234,7 @@ impl Connection {
                 let remedy = token
                     .map(|_| ". A token works only once. --incus-url names other addresses of the members");
                 CommandError::escaped(format_args!(
-                    "Incus has not taken the certificate: {causes}{}",
+                    "the cluster has not taken the certificate: {causes}{}",
                     remedy.unwrap_or_default()
                 ))
             })?;

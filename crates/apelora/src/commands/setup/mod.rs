@@ -15,6 +15,7 @@ mod questions;
 
 mod sharing;
 mod step;
+mod systems;
 #[cfg(test)]
 mod tests;
 
@@ -23,6 +24,7 @@ use std::path::Path;
 
 use std::time::Duration;
 
+use apelora_fencing::Product;
 use apelora_sharing::Role;
 
 use crate::cli::SetupArgs;
@@ -50,7 +52,7 @@ pub(super) use questions::confirm;
 pub(super) fn run(args: &SetupArgs, environment: &EnvVars) -> Result<(), CommandError> {
     let (files, _lock) = open(environment)?;
     let host = Host::read(&files, Services::read()?, environment)?;
-    let connection = Connection::new(&host, args.outside.is_some(), &args.incus_url)?;
+    let connection = Connection::new(&host, args)?;
     let joined = State(&files).joined()?.filter(|joined| joined.host().is_some());
     let (mut cluster, mut joining) = (Cluster::default(), None);
     // With the token that it has used, a host goes on like without one.
@@ -112,7 +114,7 @@ pub(super) fn share(args: &SetupArgs, environment: &EnvVars) -> Result<(), Comma
             "only files in /etc/apelora are shared; move the file of {name} there, and change that setting"
         )));
     }
-    let connection = Connection::new(&host, false, &[])?;
+    let connection = Connection::new(&host, args)?;
     let mut plan = plan::finish(Plan::default(), &host, true, true);
     sharing::plan_beginning(&mut plan, &host);
     plan.notes.push(
@@ -124,12 +126,18 @@ pub(super) fn share(args: &SetupArgs, environment: &EnvVars) -> Result<(), Comma
     execute(args, (&files, &host, &connection), &cluster, &plan, None, environment)
 }
 
-/// Returns the names of the cluster's members, if they can be read.
-pub(super) fn members(files: &Files, environment: &EnvVars) -> Result<Option<Vec<String>>, CommandError> {
+/// Returns the program that runs the cluster, and the names of its members if they can be read.
+pub(super) fn members(
+    files: &Files,
+    environment: &EnvVars,
+) -> Result<(Product, Option<Vec<String>>), CommandError> {
     let host = Host::read(files, Services::default(), environment)?;
-    let servers = Connection::new(&host, false, &[])?.survey(&host).unwrap_or_default().servers;
-    Ok(Some(servers.into_iter().map(|server| server.name).collect())
-        .filter(|names: &Vec<_>| !names.is_empty()))
+    let connection = Connection::new(&host, &SetupArgs::default())?;
+    let Ok(Cluster { product, servers, .. }) = connection.survey(&host) else {
+        return Ok((connection.product, None));
+    };
+    let names: Vec<_> = servers.into_iter().map(|server| server.name).collect();
+    Ok((product, Some(names).filter(|names| !names.is_empty())))
 }
 
 /// Also returns the lock that keeps a second run away.
@@ -201,7 +209,7 @@ fn plan_first_host(
     let cluster = connection.survey(host)?;
     if cluster.needs_token && args.outside.is_none() {
         return Err(CommandError::escaped(
-            "this host runs no Incus, and reaches no cluster that trusts it. Run the command on a member of the cluster, \
+            "this host runs no Incus or LXD, and reaches no cluster that trusts it. Run the command on a member of the cluster, \
              or add --outside",
         ));
     }

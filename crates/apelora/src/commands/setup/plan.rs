@@ -2,6 +2,8 @@
 
 use std::net::Ipv4Addr;
 
+use apelora_fencing::Product;
+use apelora_fencing::product::OLD_LXD_LIMITS;
 use serde_json::json;
 
 use super::host::{Host, galera_hosts};
@@ -226,15 +228,20 @@ pub(super) fn describe(cluster: &Cluster) -> Vec<String> {
     }
     let names = list(cluster.servers.iter().map(|server| &server.name));
     let own = cluster.own.as_deref().unwrap_or("outside it");
-    let mut lines = vec![format!("The cluster has {names}. This host is {own}.")];
+    let (product, client) = (cluster.product.name(), cluster.product.command());
+    let kind = if cluster.product.is_incus() { "" } else { "LXD " };
+    let mut lines = vec![format!("The {kind}cluster has {names}. This host is {own}.")];
+    lines.extend((cluster.product == Product::OldLxd).then(|| OLD_LXD_LIMITS.to_owned()));
     let absent = cluster.servers.iter().filter(|server| server.status != "Online");
     lines.extend(absent.map(|server| format!("{} is {}.", server.name, server.status)));
     if cluster.servers.len() < 3 {
-        lines.push("With fewer than three members, Incus itself can stop working when one fails.".to_owned());
+        lines.push(format!(
+            "With fewer than three members, {product} itself can stop working when one fails."
+        ));
     }
     if !cluster.acme_domains.is_empty() {
         lines.push(format!(
-            "Incus renews its certificate for {} by ACME. The workers follow that by themselves.",
+            "{product} renews its certificate for {} by ACME. The workers follow that by themselves.",
             list(&cluster.acme_domains)
         ));
     }
@@ -246,11 +253,10 @@ pub(super) fn describe(cluster: &Cluster) -> Vec<String> {
         );
     }
     if cluster.is_healing_on {
-        lines.push(
-            "Incus' own healing is on. It restarts instances without proof, so Apelora will not act beside it. Before \
-             `apelora enable`, run `incus config unset cluster.healing_threshold`."
-                .to_owned(),
-        );
+        lines.push(format!(
+            "The cluster's own healing is on. It restarts instances without proof, so Apelora will not act beside it. \
+             Before `apelora enable`, run `{client} config unset cluster.healing_threshold`."
+        ));
     }
     lines
 }

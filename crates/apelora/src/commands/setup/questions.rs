@@ -4,10 +4,10 @@ use std::io::{self, IsTerminal as _};
 
 use apelora_server::user_file::{self, PasswordHash};
 use apelora_store::DatabaseUrl;
-use apelora_worker::enrolment::Token;
+use apelora_worker::enrolment::{TOKEN_COMMANDS, Token};
 
 use super::plan::Database;
-use crate::cli::SetupArgs;
+use crate::cli::{ProductName, SetupArgs};
 use crate::command_error::CommandError;
 use crate::config::SavedAccount;
 use crate::output::print_message;
@@ -56,13 +56,21 @@ pub(super) fn database(args: &SetupArgs) -> Result<Option<Database>, CommandErro
     Ok(Some(Database::Url(url.trim().to_owned())))
 }
 
+pub(super) fn product() -> Result<ProductName, CommandError> {
+    const BOTH: &str = "This host is in a cluster of Incus and in one of LXD.";
+    require_terminal(&format!("`apelora setup` --product incus or --product lxd. {BOTH}"))?;
+    let answer = prompt::ask(&format!("{BOTH} Which is Apelora to protect? [incus/lxd]"))?;
+    clap::ValueEnum::from_str(answer.trim(), true)
+        .map_err(|_| CommandError::Failed("nothing was changed; answer incus or lxd".to_owned()))
+}
+
 pub(super) fn token(given: &str) -> Result<Token, CommandError> {
     if !given.is_empty() {
         return Token::parse(given)
             .map_err(|problem| CommandError::usage(format_args!("--outside: {problem}")));
     }
     require_terminal("--outside TOKEN")?;
-    print_message("Run `incus config trust add apelora` on the cluster, and paste its last line.");
+    print_message(&format!("Run {TOKEN_COMMANDS} on the cluster, and paste its last line."));
     insist(|| Ok(Token::parse(&prompt::secret("Token")?)))
 }
 

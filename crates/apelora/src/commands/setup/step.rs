@@ -74,10 +74,7 @@ impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::ConnectIncus => {
-                write!(
-                    f,
-                    "Have Incus trust this host as {CERTIFICATE_NAME}, and pin the cluster's certificate"
-                )
+                write!(f, "Have the cluster trust this host as {CERTIFICATE_NAME}, and pin its certificate")
             }
             Self::AddAdministrator(file) => write!(f, "Add an administrator to {}", file.display()),
             Self::StoreLogin(account) => write!(f, "Log root in as {}", account.user),

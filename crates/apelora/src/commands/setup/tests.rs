@@ -136,7 +136,7 @@ fn a_new_host_gets_everything_in_a_dry_run_and_a_repeat_changes_nothing() {
     assert_eq!(
         sentences(&plan),
         [
-            "Have Incus trust this host as apelora-worker, and pin the cluster's certificate",
+            "Have the cluster trust this host as apelora-worker, and pin its certificate",
             "Add an administrator to /etc/apelora/users",
             "Write /etc/apelora/bmc.json",
             "Set auth_strategy = \"http_basic\", http_basic_user_file = \"/etc/apelora/users\", bmc_map = \
