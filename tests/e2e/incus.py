@@ -1,7 +1,7 @@
 """A real three-member Incus cluster whose members fail: the worker ends them with proof, their instances run elsewhere, and
 no instance ever runs twice. The BMCs are simulated and really end the member; containers, cluster and moves are real.
 
-  incus.py VERSION [NAME ...]     VERSION is 6.0 or 7.0; without names every scenario; their names stand at their functions
+  incus.py VERSION [NAME ...]     VERSION is 6.0, 7.0 or lxd-5.0; without names every scenario; their names stand at their functions
 """
 import contextlib
 import os
@@ -12,8 +12,9 @@ import time
 
 from databases import Postgres, Sqlite
 from harness import ROOT, Work, apelora, equal, report
-from incus_cluster import FENCE_AFTER, OFFLINE_THRESHOLD, VERSIONS, Cluster, clean_up, end_at, ran_once
+from incus_cluster import FENCE_AFTER, LXD, OFFLINE_THRESHOLD, VERSIONS, Cluster, clean_up, end_at, ran_once
 from incus_lab import Site
+from incus_lxd import no_uptimes
 from incus_placement import ephemeral_and_backup, manual_member, placement_rules, recent_changes
 from incus_scenarios import (ORDER, booting, cut, evacuated, exchanged, false_off, false_offline, frozen, gap,
                              hands_inside, killed, killed_sender, killed_worker, quorum_lost, returned, switched_on,
@@ -77,7 +78,12 @@ SCENARIOS = {  # the longest first
     'evacuate': evacuated,
     'freeze': frozen,
     'unguarded': unguarded,
+    'no-uptimes': no_uptimes,
 }
+# LXD 5.0 has no uptimes, no cluster healing, no scriptlet and no locks on its storage, which the others need.
+ON_LXD = ['kill-sender', 'daemon-restart', 'no-uptimes', 'exchanged', 'early-off', 'new-certificate', 'quorum', 'kill',
+          'recent-changes', 'manual-member', 'ephemeral-and-backup', 'freeze']
+ON_INCUS = [name for name in SCENARIOS if name != 'no-uptimes']
 
 
 def case(pool, name):
@@ -105,7 +111,7 @@ def started(pool, cluster):
         began = time.monotonic()
         try:
             cluster.start()
-            print(f'# Incus {cluster.version}, three members Online after {time.monotonic() - began:.1f} s; '
+            print(f'# {cluster.series}: version {cluster.version}, three members Online after {time.monotonic() - began:.1f} s; '
                   f'offline threshold {OFFLINE_THRESHOLD} s, grace {FENCE_AFTER} s', flush=True)
         finally:
             pool.put(cluster)
@@ -115,7 +121,7 @@ def started(pool, cluster):
 if __name__ == '__main__':
     if len(sys.argv) < 2 or sys.argv[1] not in VERSIONS:
         sys.exit(__doc__)
-    names = sys.argv[2:] or list(SCENARIOS)
+    names = sys.argv[2:] or (ON_LXD if sys.argv[1] == LXD else ON_INCUS)
     unknown = [name for name in names if name not in SCENARIOS]
     if unknown:
         sys.exit(f'no scenario {unknown[0]}; scenarios are: {", ".join(SCENARIOS)}')

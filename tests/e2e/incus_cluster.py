@@ -22,7 +22,8 @@ from harness import ROOT, TARGET, equal, eventually
 
 SCRIPT = ROOT / 'tests/labs/incus-cluster.sh'
 BMCS = TARGET / 'debug/examples/bmcs'
-VERSIONS = ('6.0', '7.0')
+LXD = 'lxd-5.0'
+VERSIONS = ('6.0', '7.0', LXD)
 MEMBERS = ('m1', 'm2', 'm3')
 OFFLINE_THRESHOLD = 11  # s, the lowest that Incus accepts
 FENCE_AFTER = 20  # s, the lowest that the worker accepts
@@ -112,7 +113,7 @@ class Cluster:
         config = {f'features.{what}': 'false' for what in ('images', 'profiles', 'storage.volumes', 'networks')}
         self.ask('POST', '/1.0/projects', {'name': PROJECT, 'config': config})
         self.version = self.ask('GET', '/1.0')['environment']['server_version']
-        assert self.version.startswith(self.series), f'Incus {self.series} was asked for, and {self.version} runs'
+        assert self.version.startswith(self.series.removeprefix('lxd-')), f'{self.series} was asked for, and {self.version} runs'
         self.has_its_hardware()
 
     def has_its_hardware(self):
@@ -206,7 +207,7 @@ class Cluster:
 
     def is_reached_by_all(self, member: str) -> bool:
         """For some seconds after a member has started, the others refuse to pass requests on to it."""
-        path = f'/1.0/cluster/members/{member}/state'
+        path = f'/1.0/resources?target={member}' if self.series == LXD else f'/1.0/cluster/members/{member}/state'
         try:
             return all(self.raw('GET', path, None, asked, 10)['type'] == 'sync' for asked in self.members)
         except Refused:  # Incus holds a forwarded request until it has connected to the member.
@@ -265,7 +266,8 @@ class Cluster:
         self.ask('PUT', path, {**self.ask('GET', path), 'config': {'scheduler.instance': mode} if mode else {}})
 
     def remove_placement_rules(self) -> None:
-        self.set_scriptlet('')
+        if self.series != LXD:
+            self.set_scriptlet('')
         for member in self.ask('GET', '/1.0/cluster/members?recursion=1'):
             if member['config']:
                 self.set_scheduler(member['server_name'], '')

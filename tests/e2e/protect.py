@@ -7,7 +7,7 @@ after the repair. protect_setup.py has `flags`, `outside` and `database`, and pr
 `year-servers` (protect_servers.py) and `year-changes` (protect_changes.py) go on with the installation that they find,
 or make one. They change the cluster's members, so no other scenario can follow them. `lease` (protect_lease.py) makes
 an installation without BMCs, and must be last too. JOB limits these three to some jobs, and
-`SCENARIO:not:JOB,...` to all others.
+`SCENARIO:not:JOB,...` to all others. If `lxd` (protect_lxd.py) is among the scenarios, the cluster is Debian's LXD.
 
     APELORA_TEST_NO_CUTS=1       skips the failure that follows each job
     APELORA_TEST_KEEP_LAB=1      keeps the lab afterwards, for trials by hand
@@ -27,10 +27,11 @@ from collections.abc import Callable
 import protect_changes
 import protect_console
 import protect_lease
+import protect_lxd
 import protect_page as page
 import protect_servers
 from harness import ROOT, Skip, equal, report
-from incus_cluster import MEMBERS, ran_once
+from incus_cluster import LXD, MEMBERS, ran_once
 from protect_lab import SPARES, Answers, Host, Lab, at_once
 from protect_leaks import passwords_stay_private
 from protect_operator import answers, tokens
@@ -180,6 +181,7 @@ ALL = {
     "page": functools.partial(cases_of_the_page, whole=False),
     "whole-page": functools.partial(cases_of_the_page, whole=True),
     "upgrade": upgrade,
+    "lxd": protect_lxd.after_the_page,
     **SCENARIOS,
 }
 YEARS = {"year-servers": protect_servers.YEAR, "year-changes": protect_changes.YEAR, "lease": protect_lease.YEAR}
@@ -222,11 +224,11 @@ def cases_of(lab: Lab, scenario: str) -> Cases:
 
 
 def main(package: str, debian: str, scenarios: list[str]) -> None:
-    logs = ROOT / f".work/protect-{debian}" / scenarios[0].replace(":", "-")
+    logs = ROOT / f".work/protect-{debian}" / ("lxd" if "lxd" in scenarios else scenarios[0].replace(":", "-"))
     shutil.rmtree(logs, ignore_errors=True)
     keep = os.environ.get("APELORA_TEST_KEEP_LAB")
     needs_spares = keep or any(scenario.startswith("year-") for scenario in scenarios)
-    lab = Lab(debian, pathlib.Path(package), logs, SPARES if needs_spares else ())
+    lab = Lab(debian, pathlib.Path(package), logs, SPARES if needs_spares else (), LXD if "lxd" in scenarios else "7.0")
     lab.end_at_signals()
 
     def run_again(scenario: str) -> None:

@@ -27,7 +27,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from harness import ROOT, eventually
-from incus_cluster import MEMBERS, Bmcs, Cluster, clean_up
+from incus_cluster import LXD, MEMBERS, Bmcs, Cluster, clean_up
 from protect_network import Capture, RedfishFront, Relays
 from receivers import AUTHORITY, Webhook
 
@@ -96,6 +96,8 @@ class Host:
             settings["BOOT_EARLY"] = "1"
         if self.name != OUTSIDE:
             settings["BOOT_INCUS"] = str(self.lab.cluster.folder / self.name)
+        if self.lab.cluster.series == LXD:
+            settings["BOOT_INCUS_AT"] = "/var/snap/lxd/common/lxd" if self.name == "m2" else "/var/lib/lxd"
         subprocess.run([BOOT, "start", self.root], env=os.environ | settings, stdin=subprocess.DEVNULL, check=True)
 
     def power_off(self) -> None:
@@ -162,16 +164,18 @@ class Host:
             os.close(theirs)
             self.lab.screens.append(screen)
             self.lab.keep(f"{self.name}.screen", f"{self.name}# {line}\n{screen}")
-        assert process.returncode == 0, f"{self.name}# {line}\n{screen}exit code {process.returncode}"
+        # Only its end, where the cause is: a report may be cut short. The whole screen is kept.
+        end = "".join(screen.splitlines(keepends=True)[-18:])
+        assert process.returncode == 0, f"{self.name}# {line}: exit code {process.returncode}\n{end}"
         return screen
 
 
 class Members(Cluster):
     """The cluster. A power-off ends the member's Debian too."""
 
-    def __init__(self, hosts: pathlib.Path, spares: tuple[str, ...]) -> None:
+    def __init__(self, hosts: pathlib.Path, spares: tuple[str, ...], series: str) -> None:
         # Incus's own offline threshold, as a new user has it.
-        super().__init__("7.0", offline_threshold=20, spares=spares)
+        super().__init__(series, offline_threshold=20, spares=spares)
         self.hosts = hosts
 
     def power_off_command(self) -> str:
@@ -183,12 +187,14 @@ class Lab:
 
     RECEIVER_NUMBER = 100
 
-    def __init__(self, debian: str, package: pathlib.Path, logs: pathlib.Path, spares: tuple[str, ...] = ()) -> None:
+    def __init__(
+        self, debian: str, package: pathlib.Path, logs: pathlib.Path, spares: tuple[str, ...] = (), series: str = "7.0"
+    ) -> None:
         remove_abandoned_labs()
         self.package, self.logs = package, logs
         self.base = pathlib.Path(call(ROOT / "tests/labs/debian.sh", debian, "host").strip())
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix=f"{PREFIX}{os.getpid()}.", dir="/tmp"))
-        self.cluster = Members(self.folder, spares)
+        self.cluster = Members(self.folder, spares, series)
         self.tag, self.network = (self.cluster.environment[f"INCUS_LAB_{name}"] for name in ("TAG", "NET2"))
         names = (*self.cluster.machines, OUTSIDE)
         self.hosts = {name: Host(self, name, number) for number, name in enumerate(names, 11)}

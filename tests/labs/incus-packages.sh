@@ -3,6 +3,7 @@
 #
 #   incus-packages.sh 6.0   installs Incus 6.0, unless the machine has an Incus
 #   incus-packages.sh 7.0   unpacks Incus 7.0 with all that it depends on into a folder, and installs no Incus
+#   incus-packages.sh lxd-5.0   does the same with Debian's LXD
 #
 # Prints the folder that holds the version's `usr`; for 6.0 that is `/`. The folder of 7.0 is $INCUS_LAB_CACHE/incus-7.0
 # (default: .work/ of the checkout) and is unpacked once. The machine's own list of sources stays as it is.
@@ -12,9 +13,9 @@ CACHE=${INCUS_LAB_CACHE:-$(cd "$(dirname "$0")/../.." && pwd)/.work}
 KEYRING=/usr/share/keyrings/debian-archive-keyring.gpg
 # What incus-cluster.sh runs outside of the members, as PROGRAM:PACKAGE.
 TOOLS=(/bin/busybox:busybox-static ip:iproute2 jq:jq curl:curl xz:xz-utils openssl:openssl pgrep:procps python3:python3)
-# What a member with an unpacked `usr` runs: Incus, the programs that Incus calls, and the stand-in for LVM.
-UNPACKED=(incus-base/trixie-backports incus-client/trixie-backports bash dash coreutils util-linux mount grep sed findutils
-  procps libc-bin iproute2 iputils-ping e2fsprogs btrfs-progs nftables tar gzip xz-utils python3)
+# What a member with an unpacked `usr` runs besides Incus: the programs that Incus calls, and the stand-in for LVM.
+UNPACKED=(bash dash coreutils util-linux mount grep sed findutils procps libc-bin iproute2 iputils-ping e2fsprogs btrfs-progs
+  nftables tar gzip xz-utils python3)
 
 die() { echo "error: $*" >&2; exit 1; }
 logged() { "$@" >>"$LOG" 2>&1 || { tail -5 "$LOG" >&2; die "$1 failed; see $LOG"; }; }
@@ -66,7 +67,7 @@ install_incus() {
   logged "${apt[@]}" install -y --no-install-recommends -t bookworm-backports incus-base incus-client e2fsprogs
 }
 
-# unpack_incus ROOT: uses an apt that believes that nothing is installed, so it downloads every dependency. No package's
+# unpack_incus ROOT PACKAGE...: uses an apt that believes that nothing is installed, so it downloads every dependency. No package's
 # scripts run. ROOT appears only when it is complete.
 unpack_incus() {
   local new=$1.new state=$1.apt package
@@ -77,7 +78,7 @@ unpack_incus() {
   : >"$state/status"
   sources 'trixie trixie-backports' >"$state/sources/incus.sources"
   logged "${apt[@]}" update
-  logged "${apt[@]}" install -y --download-only --no-install-recommends "${UNPACKED[@]}"
+  logged "${apt[@]}" install -y --download-only --no-install-recommends "${@:2}" "${UNPACKED[@]}"
   for package in "$state"/archives/*.deb; do logged dpkg-deb --extract "$package" "$new"; done
   rm -rf "$state" "$new"/usr/share/{doc,locale,man}
   mv "$new" "$1"
@@ -86,6 +87,7 @@ unpack_incus() {
 case ${1:-} in
   6.0) root=/ ;;
   7.0) root=$CACHE/incus-7.0 ;;
+  lxd-5.0) root=$CACHE/lxd-5.0 ;;
   *) sed -n '2,/^set /{/^#/s/^# \{0,1\}//p}' "$0" >&2; exit 2 ;;
 esac
 export DEBIAN_FRONTEND=noninteractive
@@ -97,6 +99,7 @@ flock -w 600 9 || die "another lab installs Incus and does not end"
 install_tools
 case $1 in
   6.0) has_incus || install_incus ;;
-  7.0) [ -d "$root" ] || unpack_incus "$root" ;;
+  7.0) [ -d "$root" ] || unpack_incus "$root" incus-base/trixie-backports incus-client/trixie-backports ;;
+  lxd-5.0) [ -d "$root" ] || unpack_incus "$root" lxd lxd-client ;;
 esac
 echo "$root"

@@ -10,7 +10,7 @@
 #
 #   BOOT_BASE       a system that is never changed: ROOT is laid over it, and holds only what differs
 #   BOOT_NETWORK    the network namespace to use, by its name
-#   BOOT_INCUS      a folder that appears as /var/lib/incus
+#   BOOT_INCUS      a folder that appears as /var/lib/incus, or as BOOT_INCUS_AT
 #   BOOT_EARLY      if set, `start` does not wait for the services
 set -euo pipefail
 PATH=$PATH:/usr/sbin:/sbin
@@ -52,7 +52,7 @@ start() {
       else
         mount --bind "$root" "$root"
       fi
-      [[ -z ${BOOT_INCUS:-} ]] || mount --bind --mkdir "$BOOT_INCUS" "$root/var/lib/incus"
+      [[ -z ${BOOT_INCUS:-} ]] || mount --bind --mkdir "$BOOT_INCUS" "$root${BOOT_INCUS_AT:-/var/lib/incus}"
       # Otherwise systemd mounts the devices of this machine, with its disks and its console.
       mount -t tmpfs -o mode=755 tmpfs "$root/dev"
       cp -a /dev/{null,zero,full,random,urandom,tty} "$root/dev"
