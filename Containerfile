@@ -8,6 +8,8 @@ ARG BASE=debian:13-slim
 FROM $BASE AS build
 # A finished `apelora` in the build's folder, to be used instead of compiling one.
 ARG PROGRAM=
+# What `apelora version` names, because the build gets no repository: --build-arg BUILD_COMMIT=$(git rev-parse HEAD)
+ARG BUILD_COMMIT=
 WORKDIR /source
 COPY . .
 # rustup installs the compiler that rust-toolchain.toml names.

@@ -56,6 +56,16 @@ installs() {
   in_root apt-get update -q && in_root apt-get install -y -q --no-install-recommends /root/apelora.deb dbus
 }
 
+# The versions are those of Ubuntu 22.04, and 24.04 has later ones. No Ubuntu is installed.
+ubuntu_meets_its_dependencies() {
+  local name wanted
+  local -A offered=([libc6]=2.35 [libgcc-s1]=12.3.0 [systemd]=249.11 [init-system-helpers]=1.62)
+  while read -r name wanted; do
+    [[ -n ${offered[$name]:-} ]] || { echo "does Ubuntu 22.04 have $name?"; return 1; }
+    dpkg --compare-versions "${offered[$name]}" ge "${wanted:-0}" || { echo "it needs $name $wanted"; return 1; }
+  done < <(dpkg-deb --field "$package" Depends | tr ',' '\n' | sed 's/(>= \(.*\))/\1/')
+}
+
 # owner_and_mode PATH WANTED
 owner_and_mode() {
   local is
@@ -299,6 +309,7 @@ removal_is_refused_until_the_member_is_free() {
 
 report "a clean Debian $debian is made" clean_system
 report "the package installs with what it needs" installs
+report "Ubuntu 22.04 meets its dependencies" ubuntu_meets_its_dependencies
 report "its files belong to whom they should" files_belong_to_whom_they_should
 report "the installation enables only units that wait for a shutdown or a roster" only_idle_units_are_enabled
 report "the units are sound" verifies

@@ -65,15 +65,20 @@ fn version_is_data() {
     let dir = folder();
     let text = run(dir.path(), &[], &["version"]);
     assert_eq!((text.code, text.err.as_str()), (0, ""), "{text:?}");
+    let commit = Some(env!("BUILD_COMMIT")).filter(|commit| !commit.is_empty());
     assert_eq!(
         text.out,
-        format!("apelora {}\nBare Metal API 1.1 to 1.116\n", env!("CARGO_PKG_VERSION")),
+        format!(
+            "apelora {}\nBare Metal API 1.1 to 1.116\ncommit {}\n",
+            env!("CARGO_PKG_VERSION"),
+            commit.unwrap_or("unknown")
+        ),
         "{text:?}"
     );
     let json = run(dir.path(), &[], &["version", "--format", "json"]).json();
     assert_eq!(
         json,
-        serde_json::json!({"version": env!("CARGO_PKG_VERSION"), "api_min_version": "1.1", "api_max_version": "1.116"})
+        serde_json::json!({"version": env!("CARGO_PKG_VERSION"), "api_min_version": "1.1", "api_max_version": "1.116", "commit": commit})
     );
     let short = run(dir.path(), &[], &["--version"]);
     assert_eq!((short.code, short.out), (0, format!("apelora {}\n", env!("CARGO_PKG_VERSION"))));
