@@ -141,7 +141,7 @@ end_suite() {
   [[ -s $WORK/results/$name ]] || result_of "$name" failed "suite $name" "reported no test"
   say "suite $name: $(count passed "$name") passed, $(count failed "$name") failed, $(count skipped "$name") skipped in $secs s, $(processor_time "$name") of processor time"
   # Without the lines of tests that passed: what they printed stays.
-  [[ -n $FOLLOWER ]] || grep -vE '^ +PASS \[|^ok [0-9]+ - |^# [0-9.]+ s$|^1\.\.[0-9]+$|^ *$' "$WORK/log/$name" || true
+  [[ -n $FOLLOWER ]] || grep -vE '^ +PASS \[|^ +SLOW \[>|^ok [0-9]+ - |^# [0-9.]+ s$|^1\.\.[0-9]+$|^ *$' "$WORK/log/$name" || true
 }
 
 # processor_time SUITE: of all that it ran and waited for, which leaves out the servers that it started.
