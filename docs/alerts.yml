@@ -87,7 +87,7 @@ groups:
           severity: critical
         annotations:
           summary: "Switching a member off has been refused for over 5 minutes: {{ $labels.reason }}"
-          description: "docs/fencing.md, Reasons, says what {{ $labels.reason }} means and what to do."
+          description: "docs/reasons.md says what {{ $labels.reason }} means and what to do."
 
       # A reboot under a lock is planned work. If instances wait longer, ApeloraPersonNeeded fires too.
       - alert: ApeloraLockedMemberOffline

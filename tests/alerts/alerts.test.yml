@@ -113,7 +113,7 @@ tests:
           - exp_labels: {severity: critical, reason: not_mapped}
             exp_annotations:
               summary: "Switching a member off has been refused for over 5 minutes: not_mapped"
-              description: "docs/fencing.md, Reasons, says what not_mapped means and what to do."
+              description: "docs/reasons.md says what not_mapped means and what to do."
       - alertname: ApeloraMemberNotProvenOff
         eval_time: 11m
         exp_alerts:

@@ -1,24 +1,24 @@
-//! Compares `docs/fencing.md` with the code.
+//! Compares `docs/fencing.md` and `docs/reasons.md` with the code.
 
 use apelora_fencing::guard::Finding;
 use apelora_fencing::proof_kind::{LeaseRule, ProofKind, ProofRules, Recheck};
 use apelora_fencing::reason::ReasonCode;
 use apelora_fencing::{Limits, decide};
 
-fn page() -> String {
+fn page(name: &str) -> String {
     let root = crate::data::root();
-    std::fs::read_to_string(root.join("docs/fencing.md")).unwrap()
+    std::fs::read_to_string(root.join("docs").join(name)).unwrap()
 }
 
 #[test]
 fn every_reason_is_documented_with_its_sentence_and_remedy() {
-    let page = page();
+    let page = page("reasons.md");
     let missing: Vec<_> = ReasonCode::ALL
         .iter()
         .map(|r| format!("| `{}` | {} | {} |", r.as_str(), r.sentence(), r.remedy()))
         .filter(|row| !page.contains(row))
         .collect();
-    assert!(missing.is_empty(), "docs/fencing.md lacks:\n{}", missing.join("\n"));
+    assert!(missing.is_empty(), "docs/reasons.md lacks:\n{}", missing.join("\n"));
 }
 
 #[test]
@@ -65,12 +65,12 @@ fn the_table_of_proofs_is_that_of_the_rules() {
     let mut table = line("rule", &|kind| format!("`{}`", kind.as_str()));
     table += &format!("|---|{}\n", "---|".repeat(ProofKind::ALL.len()));
     table.extend(rows.map(|(name, cell)| line(name, &|kind| cell(kind.rules()).to_owned())));
-    assert!(page().contains(&table), "docs/fencing.md must have this table:\n{table}");
+    assert!(page("fencing.md").contains(&table), "docs/fencing.md must have this table:\n{table}");
 }
 
 #[test]
 fn every_guard_is_documented() {
-    let page = page();
+    let page = page("fencing.md");
     let decision = decide(&crate::guards::eligible_world(), &Limits::PRODUCTION);
     for Finding { guard, .. } in &decision.verdicts[0].findings {
         assert!(
