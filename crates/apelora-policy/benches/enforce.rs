@@ -1,5 +1,5 @@
 //! Benchmarks policy decisions. `cargo bench -p apelora-policy` prints the timings, and fails if they exceed
-//! the bounds given in `docs/verification.md`.
+//! the bounds in this file.
 
 // A benchmark reports by printing and panicking.
 #![allow(clippy::print_stdout, clippy::expect_used)]
