@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use strum::IntoStaticStr;
+use strum::{IntoStaticStr, VariantArray};
 
 use crate::{BootTime, MemberName, OpenEnum, ProofKind, ReasonCode, Recovery, Supervisor};
 
@@ -46,7 +46,7 @@ pub enum Gap {
 }
 
 /// Why the leader cannot promise a recovery, although no guard may refuse it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, VariantArray)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum Doubt {
@@ -64,6 +64,11 @@ pub enum Doubt {
     OtherFailure,
     /// The restarts would wait, because the member's BMC may be swapped with that of a silent member.
     MayBeSwapped,
+}
+
+impl Doubt {
+    /// All doubts.
+    pub const ALL: &[Self] = Self::VARIANTS;
 }
 
 impl Recovery {

@@ -1,5 +1,6 @@
 //! Tests the verdict on small, written-out clusters. The simulation of `apelora-fencing` tests its promises.
 
+mod documented_codes;
 mod first_glance;
 mod hosts;
 mod lxd;
