@@ -19,6 +19,11 @@
 //!   safe ([`HttpError::allows_retry`]).
 //! * **Errors** ([`HttpError`]) say what may have happened: [`HttpError::may_have_been_sent`] is `false` only
 //!   if no byte of the request can have been sent.
+//!
+//! General HTTP clients reconnect, retry and follow redirects silently. A power-off could then be sent twice
+//! or reach another BMC, and a password could go to another host. A connection of this crate does none of
+//! this, and has no background task. Only the clients for Keystone, Incus and Apelora use a pool. The crate
+//! relies on hyper handing back unsent requests, and tries addresses in the resolver's order.
 
 mod byte_meter;
 mod certificate;

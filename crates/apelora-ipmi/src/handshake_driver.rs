@@ -1,4 +1,14 @@
 //! Opens a session with one or more handshakes.
+//!
+//! A refusal before the BMC's first authenticated message may be forged, so the client goes on waiting for a
+//! valid answer. A wrong password is therefore reported only after a second.
+//!
+//! IPMI does not authenticate the choice of the suite either. The client falls back to suite 3 only if the
+//! BMC answers its first message with that suite or with the status 04h to 07h, 10h or 11h, and never after
+//! 17. That costs a round trip and 50 ms, unless only suite 3 is allowed.
+//!
+//! "No session slot" (01h) is retried. "No slot at the operator role" (0Bh) is not, because we know no BMC on
+//! which it is temporary.
 
 use std::time::Duration;
 

@@ -38,6 +38,21 @@
 //!
 //! Comments cite the "Intelligent Platform Management Interface Specification, second generation, v2.0" as
 //! "IPMI 2.0" with the section.
+//!
+//! # Why the client is our own
+//!
+//! A forged Off could start an instance twice, and one forged datagram makes `ipmitool` report Off. The Rust
+//! crates accept unprotected packets or panic on some answers, and lack cipher suite 17, the only one of
+//! current `OpenBMC`. This client has the suites 17 and 3, at the operator level. It refuses IPMI 1.5, MD5,
+//! RC4, and BMCs that miscalculate keys. An attacker on the path can still prevent fencing by dropping
+//! datagrams.
+//!
+//! * It never resends a power-off by itself. A BMC executes duplicates, which could hit a server that was
+//!   just switched on.
+//! * Each reading checks the identity, because a session outlives the replacement of a blade. Only the first
+//!   reading after a power-off skips that; the proof needs a second one anyway.
+//! * After a refused power-off, it requests the operator level again, because a duplicated datagram lowers
+//!   the level on some BMCs.
 #![forbid(unsafe_code)]
 
 mod cipher_suite;

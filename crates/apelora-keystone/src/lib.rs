@@ -15,6 +15,9 @@
 //! * **Access rules are enforced**, also for cached results, because this service tells Keystone that it
 //!   enforces them.
 //! * **Nothing secret is printed**: no token, no password, and no response body, which may quote the token.
+//!
+//! The crate knows one URL, and logs in there only with a password. The cache is our own, so that concurrent
+//! requests share a validation and tests can set its clock.
 
 mod access_rule;
 mod api;

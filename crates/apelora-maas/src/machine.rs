@@ -6,9 +6,13 @@ use crate::MaasError;
 
 /// The only accepted MAAS power type. With other types, MAAS can report a running server as off:
 ///
-/// * `redfish`: a starting server counts as off, and MAAS skips the power-off.
+/// * `redfish`: a starting server counts as off, and MAAS skips the power-off. No wait is sure to outlast
+///   a start.
 /// * `virsh`: a paused virtual machine counts as off.
 /// * A PDU: a server counts as off even if only one of its two power supplies is cut.
+///
+/// With `openbmc`, the power-off only asks the operating system to shut down. With `ipmi`, MAAS reports `off`
+/// only if the BMC does, and passes every power-off on.
 const POWER_TYPE: &str = "ipmi";
 
 /// The value of `NODE_TYPE.MACHINE` in MAAS. The other node types are devices and MAAS's own controllers.

@@ -1,6 +1,9 @@
 //! Computes a caller's rank on a node. Policy files cannot change this rank.
 //!
 //! Source: `docs/maintenance.md`, *Who may release what*. The algorithm is in `docs/policy.md`, *Authority*.
+//!
+//! The rank is no rule, because no file may let a lessee release an operator's hold. Also,
+//! `project_id:%(node.owner)s` passes if there is neither a project nor an owner.
 
 use strum::IntoStaticStr;
 

@@ -6,6 +6,11 @@
 //! computes a caller's rank on a node. Policy files cannot change this rank.
 //!
 //! `docs/policy.md` describes the language, and where it is stricter than oslo.policy.
+//!
+//! The language is our own code, because the only Rust crate for it misreads Ironic's own defaults. It is
+//! tested against decisions recorded from oslo.policy. Python syntax that no real policy uses is refused: the
+//! conversions `e`, `f`, `g`, `c` and `a`, widths over 1,000, triple quotes, sets, complex numbers, f-strings
+//! and named escapes.
 
 mod analysis;
 mod authority;

@@ -2,6 +2,8 @@
 //!
 //! A rule is a string or, in the old form, a list of lists of strings. Any other value invalidates the file.
 //! Ironic is less strict: it reads a null, a `false` or an unquoted `!` as "always allow".
+//!
+//! The file is read from YAML events, because serde does not report how a value was written.
 
 use std::sync::Arc;
 

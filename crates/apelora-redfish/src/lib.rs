@@ -19,6 +19,20 @@
 //!
 //! Sources: DMTF DSP0266 (Redfish specification), the `ComputerSystem` schema, and published answers of real
 //! BMCs (`tests/data/redfish/README.md`).
+//!
+//! # Why the client is our own
+//!
+//! The existing Rust clients and Debian's `fence_redfish` accept any certificate, repeat a POST, guess the
+//! system, follow redirects to other hosts, or fail on real BMCs' incomplete answers.
+//!
+//! * Certificates can be pinned, but never ignored. Most factory certificates fail verification, and
+//!   accepting any would give the password to every device on that network. Only a person pins one, because
+//!   another device may be answering. Pinning the key would not outlast a factory reset, because BMCs renew
+//!   it too.
+//! * There are no sessions, because a BMC has few slots and a login delays the first reading.
+//! * The task after a `202` is not polled, because the next reading shows the result.
+//! * Apelora does not learn that a chassis means nothing: a power button without effect looks the same, so
+//!   only the BMC map can say that.
 
 mod certificate;
 mod chassis;

@@ -9,6 +9,10 @@
 //!
 //! Public methods return boxed futures. The body of an `async fn` is compiled in every crate that awaits it, and
 //! here that would include the drivers of three databases.
+//!
+//! The store only writes the plan of a change, so the rules are the same on all engines, and tests can try
+//! any sequence of changes in milliseconds. A retried transaction writes the same rows, because all ids
+//! derive from the request's stamp. In return, each change reads all entries of the node, which are few.
 
 mod adopt;
 mod backfill;

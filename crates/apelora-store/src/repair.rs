@@ -1,4 +1,13 @@
 //! Finds and reconciles nodes whose maintenance columns were changed by another service, such as Ironic.
+//!
+//! Each change also reconciles its node first, under the same lock. Otherwise it could set a flag that
+//! somebody had cleared, or lose a reason. A repair never takes the id meant for the caller's new entry, or
+//! the caller might later release somebody else's.
+//!
+//! Servers poll for mismatches, because Ironic keeps no log of changes. The query reads only the active
+//! entries and one index, and skips nodes that another server has locked. The flag guard cannot replace this:
+//! its trigger needs a privilege that some sites do not grant, and cannot write history and audit rows as the
+//! planner does.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};

@@ -19,6 +19,11 @@
 //!
 //! * When [`RetryLimits::total`] expires, a running attempt is cancelled unless it has reached its COMMIT.
 //! * An unanswered commit is not retried. It returns [`WriteError::Unknown`] at once.
+//!
+//! Guessing is not safe, because somebody might rely on a hold that does not exist. Only a deadlock, a
+//! serialization failure or an unavailable lock shows that nothing was written. For a new node, the unique
+//! UUID has the effect of the lock. After 15 s without an answer, the caller is told that the outcome is
+//! unknown. Each id is kept for ten minutes.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

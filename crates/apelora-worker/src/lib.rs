@@ -4,6 +4,15 @@
 //! passes events to the state machine and carries out its effects. All slow work runs in tasks with deadlines.
 //!
 //! Call [`bind`] to create a [`Worker`], then [`Worker::serve`] to run it.
+//!
+//! # Why the worker decides nothing
+//!
+//! * `Supervisor` and `Recovery` are two machines, because instances would multiply the states that the
+//!   exhaustive search of `Supervisor` visits.
+//! * The supervisor requests each pass. A permit needs a pass that began after the BMC session opened and
+//!   after the latest write committed. With a timer in the worker, it could not tell.
+//! * Instances are polled, because Incus' event stream loses events when a member fails, which is when they
+//!   matter.
 
 mod background_read;
 pub mod bmc_check;

@@ -1,4 +1,18 @@
 //! Database engines: connections, errors, and the SQL that differs between engines.
+//!
+//! One connection type wraps sqlx for PostgreSQL and MariaDB, and rusqlite for SQLite. Statements come from
+//! sea-query, because SQL written by hand would differ in placeholders and quoting. There is no ORM: most
+//! requests read a few columns of `nodes`, chosen at run time, some tables must match Ironic's, and the store
+//! must control the connection.
+//!
+//! * A database server aborts a transaction that is idle for 10 s, so a vanished client keeps no node locked.
+//! * The migrations' lock is a row that expires by the database's clock, because Galera has no advisory
+//!   locks. On SQLite, the whole upgrade is one transaction.
+//! * No row is cached, because Ironic or another Apelora may change it at any time.
+//! * Strings are equal only if they have the same code points. So no access check confuses the projects `p`
+//!   and `P`, and lists have the same order on every engine. Ironic's own tables keep their collation.
+//! * Times are truncated to seconds before the write, because MariaDB drops or rounds fractions and the other
+//!   engines keep them. The row id breaks ties. Fractions that another service has stored are kept.
 
 pub(crate) mod clock;
 mod connection;

@@ -2,6 +2,11 @@
 //!
 //! Each function locks the rows that the write affects, applies the write to an in-memory copy of them, and
 //! saves the result. [`WriteSteps`] has the steps that they share.
+//!
+//! `MemoryStore` defines each write of the leader, so the tests of the state machines cover the rules that
+//! run in production. Random sequences of writes must give equal results in memory and on all engines. The
+//! database only orders the writes and tells the time. A unique constraint on `open_slot` allows one open
+//! power-off.
 
 use apelora_fencing::ids::{ClusterId, Incarnation, MemberName, RecordId};
 use apelora_fencing::proof::PermitRequest;

@@ -2,6 +2,9 @@
 //!
 //! The member keeps that node when its hardware UUID changes. Nothing is done in a database that Ironic
 //! created: its nodes describe the same servers under other UUIDs.
+//!
+//! A node is created in a transaction of its own, and none begins during a power-off, so an insert that waits
+//! delays no other write.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -2,6 +2,16 @@
 //!
 //! A member is bound to a node by UUID, never by name, because anyone who may create a node can choose its
 //! name. The Bare Metal API stores a UUID as the client spelt it, so UUIDs are compared by value.
+//!
+//! Holds on a project's node could otherwise block all restarts, and `fault` entries would reveal failures. A
+//! project can also give its node a member's hardware UUID, so its node counts only if the BMC map names it.
+//!
+//! * A power lock survives changes during the work. It counts on the mapped node, on the kept node and on the
+//!   node with the hardware UUID, whoever owns them. It also counts on a node that only has the member's
+//!   name, unless that has an owner or lessee.
+//! * A locked member keeps its node, because a firmware update can change or erase the hardware UUID. A new
+//!   UUID is still stored at once, so that a new server's failure never switches off the old one.
+//! * A `fault` entry is released when the member returns, even if it has another node by then.
 
 use apelora_fencing::identity::{ByteOrder, SystemUuid};
 use apelora_fencing::ids::MemberName;

@@ -3,6 +3,13 @@
 //! SQLite is a library, and most statements take less time than handing them to another thread. So they run on the
 //! caller's thread. A wait for a lock, a commit and a long query run on one of tokio's blocking threads. A write
 //! inside a transaction is never interrupted, so it moves there only after it has been slow once.
+//!
+//! A read from a disk that hangs therefore holds up a thread of the runtime.
+//!
+//! Up to 16 changes of nodes share one commit, if they wait for the writer at the same time. Each is answered
+//! only when that commit is on the disk, and so is a refusal that may rest on another's change. One that
+//! fails goes back to its savepoint. If one is cancelled, the others are rolled back and repeated alone. The
+//! leader's transactions never share.
 
 mod connection;
 mod pool;

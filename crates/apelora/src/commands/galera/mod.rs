@@ -1,4 +1,15 @@
 //! `apelora galera`: the decisions of the script `apelora-galera`, which gathers the facts and acts on the answer.
+//!
+//! Three decisions can split the database or lose data: who starts alone, when MariaDB is killed, and whose
+//! data wins. They are therefore pure functions with table tests. Without an answer, the script kills nothing
+//! and starts no host alone.
+//!
+//! * `set-hosts` changes only the list that a host uses at its next start: Galera's majority counts the
+//!   connected hosts. A `join` backs up and replaces the database that `leave` left, and no other.
+//! * A host cannot start without the script after all hosts have stopped. So the package's removal keeps a
+//!   copy of the script in `/var/lib/apelora-galera`, and the purge runs its `leave`.
+//! * The watchdog exists because, in Galera 26.4.23, a host that has just joined can send an incomplete state
+//!   transfer. The receiver then leaves the cluster, but MariaDB keeps running.
 
 mod recover;
 mod start;
