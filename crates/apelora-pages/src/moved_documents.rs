@@ -22,6 +22,7 @@ const MOVED: &[(&str, &str)] = &[
     ("decisions/maas-first-reading", "bmcs#maas"),
     ("decisions/maas-only-ipmi", "bmcs#maas"),
     ("decisions/members-and-nodes", "maintenance#which-node-a-member-is"),
+    ("decisions/off-is-made-not-believed", "fencing#from-the-failure-to-the-proof"),
     ("decisions/plan-as-data", "ARCHITECTURE#rules"),
     ("decisions/policy-authority", "policy#authority"),
     ("decisions/policy-files", "policy#policy-files"),

@@ -5,7 +5,7 @@
 //!
 //! Call [`bind`] to create a [`Worker`], then [`Worker::serve`] to run it.
 //!
-//! # Why the worker decides nothing
+//! # Design
 //!
 //! * `Supervisor` and `Recovery` are two machines, because instances would multiply the states that the
 //!   exhaustive search of `Supervisor` visits.
