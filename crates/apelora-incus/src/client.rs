@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::envelope::{self, Content};
 use crate::error::{IncusError, Problem, RefusalKind, invalid_answer};
+use crate::instance::Described;
 use crate::member::RawMemberState;
 use crate::network::{self, RawNetwork};
 use crate::operation::RawOperation;
@@ -325,7 +326,7 @@ impl Client {
         Ok(self.get_object::<RawPlacementGroup>(request, deadline).await?.0.config.0)
     }
 
-    /// Gives an instance its cluster group back, if it has no group of either kind.
+    /// Gives an instance of LXD its cluster group back, if it has no group of either kind.
     ///
     /// LXD 5.21 and later delete the group when a move names its target. The instance's member must answer.
     pub async fn keep_cluster_group(
@@ -335,13 +336,13 @@ impl Client {
         group: &str,
         deadline: Instant,
     ) -> Result<(), IncusError> {
-        let config = self.instance(project, name, deadline).await?.config;
-        if config.is_some_and(|config| config.cluster_group.or(config.placement_group).is_some()) {
+        if !self.server(deadline).await?.is_lxd {
             return Ok(());
         }
-        self.send::<IgnoredAny>(ApiRequest::SetClusterGroup { project, name, group }, deadline)
-            .await
-            .map(drop)
+        match self.instance(project, name, deadline).await?.config {
+            Some(config) if config.cluster_group.is_some() || config.placement_group.is_some() => Ok(()),
+            _ => self.set_key(project, name, ("volatile.cluster.group", group), deadline).await,
+        }
     }
 
     /// Asks Incus to reassign an instance to another member in the Incus database.
@@ -392,7 +393,22 @@ impl Client {
     ///
     /// Call this only for an instance that was stopped at an operator's request, and is to run again.
     pub async fn keep_wanted(&self, project: &str, name: &str, deadline: Instant) -> Result<(), IncusError> {
-        self.get_sync::<IgnoredAny>(ApiRequest::KeepWanted { project, name }, deadline).await.map(drop)
+        self.set_key(project, name, ("volatile.last_state.power", "RUNNING"), deadline).await
+    }
+
+    /// Sets one key of an instance's configuration. A `PATCH` without the description would erase that.
+    async fn set_key(
+        &self,
+        project: &str,
+        name: &str,
+        (key, value): (&str, &str),
+        deadline: Instant,
+    ) -> Result<(), IncusError> {
+        let Described { description } =
+            &self.get_object(ApiRequest::Instance { project, name }, deadline).await?.0;
+        self.send::<IgnoredAny>(ApiRequest::SetKey { project, name, description, key, value }, deadline)
+            .await
+            .map(drop)
     }
 
     /// Asks Incus to start an instance on its current member.

@@ -56,6 +56,12 @@ struct Identity {
 }
 
 #[derive(Deserialize)]
+pub(crate) struct Described {
+    #[serde(default)]
+    pub(crate) description: String,
+}
+
+#[derive(Deserialize)]
 struct Name {
     name: String,
 }

@@ -37,8 +37,7 @@ pub(crate) enum ApiRequest<'a> {
     Move { project: &'a str, name: &'a str, target: &'a str, live: bool },
     Start { project: &'a str, name: &'a str, stateful: bool },
     Stop { project: &'a str, name: &'a str, seconds: u64 },
-    KeepWanted { project: &'a str, name: &'a str },
-    SetClusterGroup { project: &'a str, name: &'a str, group: &'a str },
+    SetKey { project: &'a str, name: &'a str, description: &'a str, key: &'a str, value: &'a str },
     Evacuate { member: &'a str },
     Restore { member: &'a str },
     Trust { name: &'a str, certificate: &'a str },
@@ -54,7 +53,7 @@ impl ApiRequest<'_> {
             Self::Move { .. } | Self::Evacuate { .. } | Self::Restore { .. } => Method::Post,
             Self::Trust { .. } | Self::Redeem { .. } | Self::RedeemIdentity { .. } => Method::Post,
             Self::Start { .. } | Self::Stop { .. } => Method::Put,
-            Self::KeepWanted { .. } | Self::SetClusterGroup { .. } => Method::Patch,
+            Self::SetKey { .. } => Method::Patch,
             _ => Method::Get,
         }
     }
@@ -108,9 +107,8 @@ impl ApiRequest<'_> {
             Self::Stop { seconds, .. } => {
                 format!(r#"{{"action":"stop","timeout":{},"force":false}}"#, seconds.max(1))
             }
-            Self::KeepWanted { .. } => r#"{"config":{"volatile.last_state.power":"RUNNING"}}"#.to_owned(),
-            Self::SetClusterGroup { group, .. } => {
-                json!({"config": {"volatile.cluster.group": group}}).to_string()
+            Self::SetKey { description, key, value, .. } => {
+                json!({"description": description, "config": {key: value}}).to_string()
             }
             Self::Evacuate { .. } => r#"{"action":"evacuate"}"#.to_owned(),
             Self::Restore { .. } => r#"{"action":"restore"}"#.to_owned(),
@@ -145,8 +143,7 @@ impl ApiRequest<'_> {
                 check_name("placement group", name)
             }
             Self::Instance { project, name }
-            | Self::KeepWanted { project, name }
-            | Self::SetClusterGroup { project, name, .. }
+            | Self::SetKey { project, name, .. }
             | Self::Start { project, name, .. }
             | Self::Stop { project, name, .. } => {
                 check_name("project", project)?;
@@ -170,9 +167,7 @@ impl ApiRequest<'_> {
             }
             Self::Hardware { member } => format!("/1.0/resources?target={}", encode(member)),
             Self::Instances => "/1.0/instances?recursion=1&all-projects=true".to_owned(),
-            Self::Instance { project, name }
-            | Self::KeepWanted { project, name }
-            | Self::SetClusterGroup { project, name, .. } => {
+            Self::Instance { project, name } | Self::SetKey { project, name, .. } => {
                 format!("/1.0/instances/{}?project={}", encode(name), encode(project))
             }
             Self::Pools { project: None } => "/1.0/storage-pools?recursion=1".to_owned(),

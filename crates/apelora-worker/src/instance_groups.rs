@@ -7,7 +7,6 @@ use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::restart_plan::GroupRule;
 use apelora_incus::{Client, IncusError, Instance};
 use tokio::time::{Instant, sleep};
-use tracing::warn;
 
 use crate::background_read::slow_read_deadline;
 use crate::restricted::or_hidden;
@@ -31,18 +30,16 @@ pub(crate) async fn read_rule(client: &Client, project: &str, name: &str) -> Res
     Ok(GroupRule::from_settings(&settings.policy, &settings.rigor))
 }
 
-/// Gives a moved instance its cluster group back. A failure is logged, because the instance must start all the same.
-pub(crate) async fn keep_cluster_group(client: &Client, id: &InstanceId, group: &str) {
+/// Gives a moved instance its cluster group back. The error says what to do.
+pub(crate) async fn keep_cluster_group(client: &Client, id: &InstanceId, group: &str) -> Result<(), String> {
     let deadline = Instant::now() + WRITE_BACK_TIME;
     while let Err(error) = client.keep_cluster_group(&id.project, &id.name, group, deadline).await {
         if matches!(error.code(), Some(400..=499)) || Instant::now() + WRITE_BACK_PAUSE >= deadline {
-            return warn!(
-                instance = %id,
-                group,
-                %error,
-                "a moved instance may have lost its cluster group; set its volatile.cluster.group again"
-            );
+            return Err(format!(
+                "see that the volatile.cluster.group of {id} is still {group}, which could not be set ({error})"
+            ));
         }
         sleep(WRITE_BACK_PAUSE).await;
     }
+    Ok(())
 }

@@ -38,7 +38,7 @@ pub enum ReturnOutcome {
     Returned,
     /// It is where it was, and it runs if it ran before. The text says why it did not return.
     Failed(String),
-    /// It did not return, and could not be put back either. The text says what happened.
+    /// It did not return, and could not be put back either; or it may have lost its cluster group. The text says what happened.
     NeedsPerson(String),
     /// The operator interrupted the command before the instance's turn.
     Skipped,

@@ -177,7 +177,7 @@ async fn what_was_not_sent_says_so() {
     let client = Client::with_dialer(dial.clone(), Endpoint::unix("/x".as_ref()), Trust::SystemRoots, None);
     let refused = client.move_instance("default", "s1", "m1", far_deadline()).await.unwrap_err();
     assert!(!refused.may_have_been_sent(), "{refused}");
-    assert_eq!(refused.remedy(), Some("check that incusd runs"));
+    assert_eq!(refused.remedy(), Some("check that incusd runs (LXD: lxd)"));
     assert_eq!(dial.0.load(Ordering::Relaxed), 1);
 }
 

@@ -1,6 +1,6 @@
 //! Tests where LXD differs from Incus. The answers of 5.21 and 6.x are written from their source.
 
-#![expect(clippy::disallowed_methods, reason = "these tests stand for `apelora setup`")]
+#![expect(clippy::disallowed_methods, reason = "these tests stand for a person's commands")]
 
 use apelora_incus::{PlacementPolicy, RefusalKind};
 use serde_json::{Value, json};
@@ -71,15 +71,40 @@ async fn a_placement_group_is_read_in_its_project() {
     assert_eq!(peer.lines(), ["GET /1.0/placement-groups/a%20b?project=shop"]);
 }
 
+/// Answers as `product`, whose instance `web` has a description and the setting `key`.
+fn peer_with_instance(product: &str, key: &str) -> std::sync::Arc<Peer> {
+    let (mut about, mut entry) = (server(true, &json!({})), instance("web"));
+    about["environment"]["server"] = product.into();
+    (entry["expanded_config"][key], entry["description"]) = ("other".into(), "The \"shop\"".into());
+    Peer::new(move |request| sync(if request.path == "/1.0" { &about } else { &entry }))
+}
+
+fn patches(peer: &Peer) -> Vec<Value> {
+    let patches = peer.requests().into_iter().filter(|request| request.method == "PATCH");
+    patches.map(|request| serde_json::from_str(&request.body).unwrap()).collect()
+}
+
 #[tokio::test]
-async fn a_cluster_group_is_written_back_only_if_the_instance_has_no_group() {
-    for (key, requests) in [("user.note", 2), ("volatile.cluster.group", 1), ("placement.group", 1)] {
-        let mut entry = instance("web");
-        entry["expanded_config"][key] = "other".into();
-        let project = entry["project"].as_str().unwrap().to_owned();
-        let peer = Peer::new(move |_| sync(&entry));
-        pipe_client(&peer).keep_cluster_group(&project, "web", "gpu", far_deadline()).await.unwrap();
-        let bodies: Vec<_> = peer.requests().into_iter().map(|request| request.body).collect();
-        assert_eq!(bodies, ["", r#"{"config":{"volatile.cluster.group":"gpu"}}"#][..requests], "{key}");
+async fn a_cluster_group_is_written_back_only_to_an_instance_of_lxd_that_has_no_group() {
+    let patch = [json!({"description": "The \"shop\"", "config": {"volatile.cluster.group": "gpu"}})];
+    for (product, key, count) in [
+        ("lxd", "user.note", 1),
+        ("lxd", "volatile.cluster.group", 0),
+        ("lxd", "placement.group", 0),
+        ("incus", "user.note", 0),
+    ] {
+        let peer = peer_with_instance(product, key);
+        pipe_client(&peer).keep_cluster_group("default", "web", "gpu", far_deadline()).await.unwrap();
+        assert_eq!(patches(&peer), patch[..count], "{product} {key}");
     }
+}
+
+#[tokio::test]
+async fn setting_the_last_power_state_keeps_the_description() {
+    let peer = peer_with_instance("incus", "user.note");
+    pipe_client(&peer).keep_wanted("default", "web", far_deadline()).await.unwrap();
+    assert_eq!(
+        patches(&peer),
+        [json!({"description": "The \"shop\"", "config": {"volatile.last_state.power": "RUNNING"}})]
+    );
 }

@@ -217,7 +217,7 @@ pub fn cluster_certificate() -> (TlsIdentity, Trust) {
         dns_names: vec!["vm".to_owned()],
         ..CertificatePlan::for_address("127.0.0.1".parse().unwrap())
     };
-    let identity = TlsIdentity::self_signed(&plan).unwrap();
+    let identity = TlsIdentity::self_signed_p384(&plan).unwrap();
     let folder = TempDir::new().unwrap();
     let file = folder.path().join("cluster.crt");
     std::fs::write(&file, identity.pem()).unwrap();

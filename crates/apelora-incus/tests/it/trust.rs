@@ -114,7 +114,7 @@ async fn a_socket_that_cannot_be_used_says_why() {
         .members(far_deadline())
         .await
         .unwrap_err();
-    assert_eq!(refused.remedy(), Some("check that incusd runs"), "{refused}");
+    assert_eq!(refused.remedy(), Some("check that incusd runs (LXD: lxd)"), "{refused}");
     assert!(stale.members(far_deadline()).await.is_err());
 
     std::fs::set_permissions(&stale_socket, std::fs::Permissions::from_mode(0o000)).unwrap();

@@ -73,15 +73,22 @@ impl MoveBack {
         {
             return vec![ReturnOutcome::Failed(format!("{why}; it was not touched")); batch.len()];
         }
-        let outcomes = match self.move_all(batch).await {
+        let mut outcomes = match self.move_all(batch).await {
             Ok(()) => vec![ReturnOutcome::Returned; batch.len()],
             Err(BatchError::InProgress(why)) => vec![ReturnOutcome::NeedsPerson(why); batch.len()],
             Err(BatchError::Failed(why)) => self.put_back(batch, &why).await,
         };
-        for planned in batch {
-            if let Some(group) = &planned.settings.cluster_group {
-                keep_cluster_group(self.client(), &planned.instance, group).await;
-            }
+        for (planned, outcome) in batch.iter().zip(&mut outcomes) {
+            let Some(group) = &planned.settings.cluster_group else { continue };
+            let Err(problem) = keep_cluster_group(self.client(), &planned.instance, group).await else {
+                continue;
+            };
+            *outcome = ReturnOutcome::NeedsPerson(match &*outcome {
+                ReturnOutcome::Failed(why) | ReturnOutcome::NeedsPerson(why) => {
+                    format!("{why}; also {problem}")
+                }
+                _ => format!("it has returned, but {problem}"),
+            });
         }
         outcomes
     }

@@ -6,6 +6,7 @@ use apelora_fencing::MemberName;
 use apelora_fencing::recovery::{InstanceId, ListedInstance, Listing, OperationResult};
 use apelora_incus::{Client, FailureCause, IncusError, OperationId, OperationOutcome, Problem, RefusalKind};
 use tokio::time::Instant;
+use tracing::warn;
 
 use crate::background_read::slow_read_deadline;
 use crate::instance_groups::keep_cluster_group;
@@ -58,9 +59,15 @@ pub(super) async fn move_instance(
     let operation =
         client.move_instance(&id.project, &id.name, target.as_str(), Instant::now() + REQUEST_TIMEOUT);
     let result = wait(&client, operation.await, MOVE_TIMEOUT).await;
-    if let (Some(group), OperationResult::Succeeded | OperationResult::Unknown(_)) = (cluster_group, &result)
+    // After a refusal it is still on its failed member, and the stored settings keep the group.
+    let may_have_moved = !matches!(
+        result,
+        OperationResult::NotSent(_) | OperationResult::Refused(_) | OperationResult::HasBackups
+    );
+    if let Some(group) = cluster_group.filter(|_| may_have_moved)
+        && let Err(problem) = keep_cluster_group(&client, id, group).await
     {
-        keep_cluster_group(&client, id, group).await;
+        warn!(problem, "an instance may have lost its cluster group");
     }
     result
 }
