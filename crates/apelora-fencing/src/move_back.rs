@@ -11,7 +11,7 @@ use strum::IntoStaticStr;
 use crate::cluster_view::ListedStatus;
 use crate::ids::MemberName;
 use crate::recovery::{InstanceId, RestartStep};
-use crate::restart_plan::{GroupCounts, PlacementGroup};
+use crate::restart_plan::{GroupCounts, PlacementGroup, is_in_cluster_group};
 
 /// What Apelora's database says about the member, and about the restarts of its instances.
 #[derive(Clone, Debug)]
@@ -356,7 +356,7 @@ fn plan_instance(
         return Err(LeaveReason::SourceNotOnline);
     }
     let settings = current.settings.clone().map_err(LeaveReason::Unreadable)?;
-    let is_in = |group: &String| cluster.groups.contains(group);
+    let is_in = |group: &String| is_in_cluster_group(&cluster.groups, group);
     if !settings.cluster_group.as_ref().is_none_or(is_in)
         || !settings.allowed_groups.as_ref().is_none_or(|allowed| allowed.iter().any(is_in))
     {

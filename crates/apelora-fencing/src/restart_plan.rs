@@ -495,12 +495,17 @@ impl<'a> Targets<'a> {
         let is_scheduled = match (&instance.group, member.scheduler) {
             (_, Scheduler::Manual) | (None, Scheduler::Group) => false,
             (None, Scheduler::All) => true,
-            (Some(group), _) => member.groups.contains(group),
+            (Some(group), _) => is_in_cluster_group(&member.groups, group),
         };
         let allowed = self.project_groups.get(&instance.project);
         is_scheduled
             && allowed.is_none_or(|allowed| allowed.iter().any(|group| member.groups.contains(group)))
     }
+}
+
+/// Whether a member of `groups` is in the cluster group `wanted`. LXD also takes that name with a leading `@`.
+pub(crate) fn is_in_cluster_group(groups: &[String], wanted: &str) -> bool {
+    groups.iter().any(|group| group == wanted.trim_start_matches('@'))
 }
 
 /// Partitions the indices of `instances` into groups that are connected by shared volumes.

@@ -10,7 +10,9 @@ use super::event::{RecoveryEffect, RestartKey};
 use super::restart::Restart;
 use super::row::RestartStep;
 use crate::ids::MemberName;
-use crate::restart_plan::{Capacity, Instance, Request, RestartPlan, StayReason, Targets, volume_groups};
+use crate::restart_plan::{
+    Capacity, GroupRule, Instance, Request, RestartPlan, StayReason, Targets, volume_groups,
+};
 use crate::supervisor::Supervisor;
 use crate::time::BootTime;
 
@@ -114,7 +116,11 @@ impl Recovery {
                 continue;
             };
             let member = match self.restarts_of(id).find(|(_, restart)| !restart.row.step.is_final()) {
-                Some((key, restart)) => restart.row.target.as_ref().filter(|_| !replanned.contains(key)),
+                Some((key, restart)) if !replanned.contains(key) => restart.row.target.as_ref(),
+                // If the plan finds no other member for a moved instance, it starts where it is.
+                Some((_, restart)) => {
+                    entry.member().filter(|_| restart.row.moved && group.rule == GroupRule::SpreadStrict)
+                }
                 None => entry.member(),
             };
             member

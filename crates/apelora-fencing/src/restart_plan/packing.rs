@@ -190,9 +190,13 @@ impl<'a> Unit<'a> {
     /// Why the unit has found no place among `bookings`.
     fn reason_to_stay(&self, bookings: &Bookings<'_>) -> StayReason {
         let is_spread = self.groups.iter().any(|group| group.rule == GroupRule::SpreadStrict);
+        let needs_no_room = self.demand.required_total() == 0;
         let is_barred = |room: &usize| !bookings.do_groups_allow(self, *room);
-        // More memory would help a compact group.
-        match is_spread && !self.candidates.is_empty() && self.candidates.iter().all(is_barred) {
+        // More memory would help the virtual machines of a compact group.
+        match (is_spread || needs_no_room)
+            && !self.candidates.is_empty()
+            && self.candidates.iter().all(is_barred)
+        {
             true => StayReason::PlacementGroup,
             false => StayReason::NoRoom,
         }
@@ -218,7 +222,7 @@ pub(super) fn place(
             targets[index] = Some(room);
             continue;
         }
-        if steps == 0 || unit.candidates.is_empty() {
+        if steps == 0 || unit.candidates.is_empty() || unit.reason_to_stay(&bookings) != StayReason::NoRoom {
             continue;
         }
         let mut all: Vec<_> =

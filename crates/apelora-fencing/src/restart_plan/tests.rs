@@ -329,3 +329,9 @@ fn a_policy_or_rigor_that_is_not_known_makes_the_rule_unknown() {
         assert_eq!(GroupRule::from_settings(policy, rigor), GroupRule::Unknown);
     }
 }
+
+#[test]
+fn a_cluster_group_may_be_written_as_a_target() {
+    let instance = Instance { group: Some("@default".into()), ..container("a") };
+    assert_eq!(plan(&[instance], &[member("s2", 8)]), ["s2"]);
+}
