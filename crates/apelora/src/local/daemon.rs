@@ -36,21 +36,20 @@ impl Daemon {
         let mut daemons = Vec::from(PACKAGES.map(daemon));
         let certificate = |daemon: &Self| fs::read_to_string(daemon.folder.join("cluster.crt")).ok();
         let pins = pinned.and_then(|path| fs::read_to_string(path).ok()).unwrap_or_default();
-        let is_member = prefer(&mut daemons, |daemon| certificate(daemon).is_some());
+        // Ubuntu comes with an LXD that most hosts never use.
+        daemons.retain(|daemon| !daemon.is_lxd || certificate(daemon).is_some());
+        prefer(&mut daemons, |daemon| certificate(daemon).is_some());
         prefer(&mut daemons, |daemon| daemon.socket.is_some());
         prefer(&mut daemons, |daemon| certificate(daemon).is_some_and(|own| pins.contains(own.trim())));
-        if !is_member {
-            daemons.truncate(1);
-        }
         daemons
     }
 }
 
-/// Keeps the daemons that are `wanted`, if there are any. Returns whether there are.
-fn prefer(daemons: &mut Vec<Daemon>, wanted: impl Fn(&Daemon) -> bool) -> bool {
-    let has_any = daemons.iter().any(&wanted);
-    daemons.retain(|daemon| !has_any || wanted(daemon));
-    has_any
+/// Keeps the daemons that are `wanted`, if there are any.
+fn prefer(daemons: &mut Vec<Daemon>, wanted: impl Fn(&Daemon) -> bool) {
+    if daemons.iter().any(&wanted) {
+        daemons.retain(wanted);
+    }
 }
 
 #[cfg(test)]
@@ -79,7 +78,8 @@ mod tests {
     #[test]
     fn the_daemon_that_is_in_a_cluster_is_chosen() {
         assert_eq!(found(&[], &[], ""), [INCUS]);
-        assert_eq!(found(&[DEBIAN], &[], ""), [DEBIAN]);
+        assert_eq!(found(&[SNAP], &[], ""), [INCUS], "an idle LXD is not asked");
+        assert_eq!(found(&[DEBIAN], &[DEBIAN], ""), [DEBIAN]);
         assert_eq!(found(&[INCUS, SNAP], &[SNAP], ""), [SNAP]);
         assert_eq!(found(&["run/incus", SNAP], &[INCUS], ""), [INCUS]);
         assert_eq!(found(&[INCUS], &[INCUS, DEBIAN], DEBIAN), [INCUS], "a former LXD has left its files");

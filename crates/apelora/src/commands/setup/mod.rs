@@ -209,7 +209,7 @@ fn plan_first_host(
     let cluster = connection.survey(host)?;
     if cluster.needs_token && args.outside.is_none() {
         return Err(CommandError::escaped(
-            "this host runs no Incus or LXD, and reaches no cluster that trusts it. Run the command on a member of the cluster, \
+            "this host is in no cluster of Incus or LXD, and reaches none that trusts it. Run the command on a member of the cluster, \
              or add --outside",
         ));
     }
