@@ -201,11 +201,11 @@ impl TlsIdentity {
         Self::self_sign(&plan.params()?, KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384)?)
     }
 
-    /// Creates a self-signed client certificate, like `incus remote generate-certificate`.
+    /// Creates a self-signed client certificate.
     pub fn client(common_name: &str) -> Result<Self, PkiError> {
         let mut params = CertificatePlan::new(common_name).params()?;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        Self::self_sign(&params, KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384)?)
+        Self::self_sign(&params, KeyPair::generate()?)
     }
 
     /// Returns the same certificate with a wrong key.
