@@ -107,6 +107,8 @@ class Site:
         self.instances, self.workers, self.closing = [], [], contextlib.ExitStack()
         self.restricted = restricted
         self.began = None
+        # How often the scenario expects the warning that a member may run a second copy.
+        self.warnings = 0
 
     def __enter__(self):
         with contextlib.ExitStack() as stack:
@@ -229,7 +231,8 @@ class Site:
             wrong = ran_once(lines)
             assert not wrong, f'{instance}: ' + '; '.join(wrong)
             counted += len(lines)
-        equal(self.told('may_run_twice'), [], 'what the workers believe to run twice')
+        warned = self.told('may_run_twice')
+        equal(len(warned), self.warnings, f'what the workers believe to run twice: {warned}')
         self.say(f'{len(self.instances)} instances wrote {counted} numbers, each once')
 
     def runs_elsewhere(self, instance, than):

@@ -16,6 +16,7 @@ def no_uptimes(site: Site) -> None:
     site.times("m3")
     hosts = [site.runs_elsewhere(instance, "m3") for instance in (web, db)]
     site.power_offs(m3=1)
+    site.warnings = 1
     site.bmcs.tell("on m3")
     site.cluster.script("heal", "m3")
 

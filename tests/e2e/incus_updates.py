@@ -3,7 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 
 from harness import equal, eventually
-from incus_cluster import FENCE_AFTER, OFFLINE_THRESHOLD
+from incus_cluster import FENCE_AFTER, LXD, OFFLINE_THRESHOLD
 from incus_scenarios import LONG, nothing_is_sent
 
 # How long the `exec` stays open, in seconds: well beyond the time after which a dead member is switched off.
@@ -29,7 +29,7 @@ def daemon_restart(site):
     assert cluster.refuses_connections("m3"), "the kernel of m3 does not answer"
     nothing_is_sent(site)
     sentence = site.member("m3")["member"]["condition"]["sentence"]
-    assert "only its Incus daemon is away" in sentence, sentence
+    assert f"only its {'LXD' if cluster.series == LXD else 'Incus'} daemon is away" in sentence, sentence
     cluster.script("up", "m3")
     eventually(cluster.all_online, 90, "m3 is back")
     site.power_offs()

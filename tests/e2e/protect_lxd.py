@@ -1,4 +1,7 @@
-"""What differs on LXD 5.0, as a scenario of protect.py that follows `page`. m2 has the snap's folder, the others Debian's."""
+"""What differs on LXD 5.0, as a scenario of protect.py that follows `page`.
+
+m2 has the snap's folder, and the others have Debian's.
+"""
 
 from harness import equal
 from protect_lab import Lab
