@@ -80,7 +80,7 @@ SCENARIOS = {  # the longest first
     'unguarded': unguarded,
     'no-uptimes': no_uptimes,
 }
-# LXD 5.0 has no uptimes, no cluster healing, no scriptlet and no locks on its storage, which the others need.
+# Many of the others need an uptime, a scriptlet or storage locks, which LXD 5.0 lacks. None of them has been tried on it.
 ON_LXD = ['kill-sender', 'daemon-restart', 'no-uptimes', 'exchanged', 'early-off', 'new-certificate', 'quorum', 'kill',
           'recent-changes', 'manual-member', 'ephemeral-and-backup', 'freeze']
 ON_INCUS = [name for name in SCENARIOS if name != 'no-uptimes']
