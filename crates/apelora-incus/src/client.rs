@@ -326,23 +326,15 @@ impl Client {
         Ok(self.get_object::<RawPlacementGroup>(request, deadline).await?.0.config.0)
     }
 
-    /// Gives an instance of LXD its cluster group back, if it has no group of either kind.
-    ///
-    /// LXD 5.21 and later delete the group when a move names its target. The instance's member must answer.
-    pub async fn keep_cluster_group(
+    /// Sets the cluster group of an instance. The instance's member must answer.
+    pub async fn set_cluster_group(
         &self,
         project: &str,
         name: &str,
         group: &str,
         deadline: Instant,
     ) -> Result<(), IncusError> {
-        if !self.server(deadline).await?.is_lxd {
-            return Ok(());
-        }
-        match self.instance(project, name, deadline).await?.config {
-            Some(config) if config.cluster_group.is_some() || config.placement_group.is_some() => Ok(()),
-            _ => self.set_key(project, name, ("volatile.cluster.group", group), deadline).await,
-        }
+        self.set_key(project, name, ("volatile.cluster.group", group), deadline).await
     }
 
     /// Asks Incus to reassign an instance to another member in the Incus database.

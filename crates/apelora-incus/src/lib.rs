@@ -25,7 +25,7 @@
 //! | [`Client::move_instance`], [`Client::live_migrate`] | `POST /1.0/instances/{name}?project={project}&target={member}` | 1 MiB |
 //! | [`Client::start_instance`], [`Client::stop_instance`] | `PUT /1.0/instances/{name}/state?project={project}` with `start`, `stop` | 1 MiB |
 //! | [`Client::keep_wanted`] | `PATCH /1.0/instances/{name}?project={project}` with `volatile.last_state.power` | 1 MiB |
-//! | [`Client::keep_cluster_group`] | the same with `volatile.cluster.group`, if the instance lacks that | 1 MiB |
+//! | [`Client::set_cluster_group`] | the same with `volatile.cluster.group` | 1 MiB |
 //! | [`Client::evacuate`], [`Client::restore`] | `POST /1.0/cluster/members/{name}/state` with `evacuate`, `restore` | 1 MiB |
 //! | [`Client::trust_certificate`], [`Client::redeem_token`] | `POST /1.0/certificates` | 1 MiB |
 //! | [`Client::redeem_identity_token`] | `POST /1.0/auth/identities/tls` | 1 MiB |

@@ -33,7 +33,7 @@ pub(crate) async fn read_rule(client: &Client, project: &str, name: &str) -> Res
 /// Gives a moved instance its cluster group back. The error says what to do.
 pub(crate) async fn keep_cluster_group(client: &Client, id: &InstanceId, group: &str) -> Result<(), String> {
     let deadline = Instant::now() + WRITE_BACK_TIME;
-    while let Err(error) = client.keep_cluster_group(&id.project, &id.name, group, deadline).await {
+    while let Err(error) = write_back(client, id, group, deadline).await {
         if matches!(error.code(), Some(400..=499)) || Instant::now() + WRITE_BACK_PAUSE >= deadline {
             return Err(format!(
                 "see that the volatile.cluster.group of {id} is still {group}, which could not be set ({error})"
@@ -42,4 +42,20 @@ pub(crate) async fn keep_cluster_group(client: &Client, id: &InstanceId, group: 
         sleep(WRITE_BACK_PAUSE).await;
     }
     Ok(())
+}
+
+/// Writes the group only to an instance of LXD that has no group of either kind: somebody may have given it another.
+async fn write_back(
+    client: &Client,
+    id: &InstanceId,
+    group: &str,
+    deadline: Instant,
+) -> Result<(), IncusError> {
+    if !client.server(deadline).await?.is_lxd {
+        return Ok(());
+    }
+    match client.instance(&id.project, &id.name, deadline).await?.config {
+        Some(config) if config.cluster_group.is_some() || config.placement_group.is_some() => Ok(()),
+        _ => client.set_cluster_group(&id.project, &id.name, group, deadline).await,
+    }
 }

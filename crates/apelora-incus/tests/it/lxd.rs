@@ -71,40 +71,19 @@ async fn a_placement_group_is_read_in_its_project() {
     assert_eq!(peer.lines(), ["GET /1.0/placement-groups/a%20b?project=shop"]);
 }
 
-/// Answers as `product`, whose instance `web` has a description and the setting `key`.
-fn peer_with_instance(product: &str, key: &str) -> std::sync::Arc<Peer> {
-    let (mut about, mut entry) = (server(true, &json!({})), instance("web"));
-    about["environment"]["server"] = product.into();
-    (entry["expanded_config"][key], entry["description"]) = ("other".into(), "The \"shop\"".into());
-    Peer::new(move |request| sync(if request.path == "/1.0" { &about } else { &entry }))
-}
-
-fn patches(peer: &Peer) -> Vec<Value> {
-    let patches = peer.requests().into_iter().filter(|request| request.method == "PATCH");
-    patches.map(|request| serde_json::from_str(&request.body).unwrap()).collect()
-}
-
 #[tokio::test]
-async fn a_cluster_group_is_written_back_only_to_an_instance_of_lxd_that_has_no_group() {
-    let patch = [json!({"description": "The \"shop\"", "config": {"volatile.cluster.group": "gpu"}})];
-    for (product, key, count) in [
-        ("lxd", "user.note", 1),
-        ("lxd", "volatile.cluster.group", 0),
-        ("lxd", "placement.group", 0),
-        ("incus", "user.note", 0),
-    ] {
-        let peer = peer_with_instance(product, key);
-        pipe_client(&peer).keep_cluster_group("default", "web", "gpu", far_deadline()).await.unwrap();
-        assert_eq!(patches(&peer), patch[..count], "{product} {key}");
-    }
-}
-
-#[tokio::test]
-async fn setting_the_last_power_state_keeps_the_description() {
-    let peer = peer_with_instance("incus", "user.note");
+async fn setting_a_key_keeps_the_description() {
+    let mut entry = instance("web");
+    entry["description"] = "The \"shop\"".into();
+    let peer = Peer::new(move |_| sync(&entry));
     pipe_client(&peer).keep_wanted("default", "web", far_deadline()).await.unwrap();
+    pipe_client(&peer).set_cluster_group("default", "web", "gpu", far_deadline()).await.unwrap();
+    let patches = peer.requests().into_iter().filter(|request| request.method == "PATCH");
     assert_eq!(
-        patches(&peer),
-        [json!({"description": "The \"shop\"", "config": {"volatile.last_state.power": "RUNNING"}})]
+        Vec::from_iter(patches.map(|request| serde_json::from_str::<Value>(&request.body).unwrap())),
+        [
+            json!({"description": "The \"shop\"", "config": {"volatile.last_state.power": "RUNNING"}}),
+            json!({"description": "The \"shop\"", "config": {"volatile.cluster.group": "gpu"}}),
+        ]
     );
 }

@@ -23,7 +23,7 @@ impl Cluster {
     /// Sets or clears the fault of all requests that begin with `/1.0/{path}`.
     ///
     /// `*` stands for one segment, and a `target` counts as a last segment. Examples are `cluster/members/*/state`,
-    /// `resources`, `resources/s3`, `networks/br0` and `events`.
+    /// `resources`, `resources/s3`, `networks/br0` and `events`. A method may come first, as in `PATCH instances`.
     pub fn set_request_fault(&self, path: &str, fault: Option<RequestFault>) {
         let (mut state, _) = self.shared.lock_current();
         match fault {
@@ -44,8 +44,12 @@ impl Cluster {
 impl ClusterState {
     pub(super) fn request_fault(&self, call: &Call) -> Option<RequestFault> {
         let matches = |path: &str| {
+            let (method, path) = path.split_once(' ').unwrap_or((&call.method, path));
             let mut segments = call.path.iter().map(String::as_str).chain(call.query("target"));
-            path.split('/').all(|part| segments.next().is_some_and(|segment| part == "*" || part == segment))
+            method == call.method
+                && path
+                    .split('/')
+                    .all(|part| segments.next().is_some_and(|segment| part == "*" || part == segment))
         };
         self.request_faults.iter().find(|(path, _)| matches(path)).map(|(_, fault)| *fault)
     }

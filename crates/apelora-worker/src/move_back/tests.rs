@@ -8,12 +8,13 @@ use apelora_http::{ClientIdentity, Dial, Dialed, Dialing, Endpoint, Trust};
 use apelora_lab::https::TlsIdentity;
 use apelora_lab::incus::{
     Cluster, ClusterPlan, EventKind, InstanceFault, InstanceName, InstancePlan, PlacementGroupPlan,
-    PlacementRule, PoolPlan, ReportedUptime,
+    PlacementRule, PoolPlan, ReportedUptime, RequestFault,
 };
 use tokio::time::sleep;
 
 use super::ReturnOutcome::{Failed, NeedsPerson, Returned, Skipped};
 use super::*;
+use crate::instance_groups::keep_cluster_group;
 
 /// Opens in-memory connections to one member.
 struct MemberDial(Arc<Cluster>, &'static str);
@@ -345,4 +346,32 @@ async fn on_lxd_a_return_keeps_the_cluster_group_and_obeys_a_strict_placement_gr
     assert_eq!(lab.plan_and_run().await, [Returned, Returned]);
     assert_eq!(["a", "b", "c"].map(|name| lab.running_on(name).concat()), ["s3", "s3", "s1"]);
     assert_eq!(lab.cluster.cluster_group("default", "a").unwrap().as_deref(), Some("default"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_group_that_cannot_be_written_back_is_named() {
+    for fault in [RequestFault::Forbidden, RequestFault::Fails] {
+        let instances = [instance("a").with_config("volatile.cluster.group", "default")];
+        let mut lab = MoveBackLab::with_plan(&instances, |plan| plan.is_lxd = true).await;
+        lab.cluster.set_request_fault("PATCH instances", Some(fault));
+        let outcomes = lab.plan_and_run().await;
+        let [NeedsPerson(why)] = &outcomes[..] else { panic!("{outcomes:?}") };
+        assert!(why.starts_with("it has returned, but see that the volatile.cluster.group of"), "{why}");
+        assert!(why.contains("is still default"), "{why}");
+        assert_eq!(lab.running_on("a"), ["s3"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_group_is_written_back_only_to_an_instance_that_has_no_group() {
+    let instances = [
+        instance("a"),
+        instance("b").with_config("volatile.cluster.group", "other"),
+        instance("c").with_config("placement.group", "g"),
+    ];
+    let lab = MoveBackLab::with_plan(&instances, |plan| plan.is_lxd = true).await;
+    for (name, group) in [("a", Some("gpu")), ("b", Some("other")), ("c", None)] {
+        keep_cluster_group(lab.move_back.client(), &InstanceId::new("default", name), "gpu").await.unwrap();
+        assert_eq!(lab.cluster.cluster_group("default", name).unwrap().as_deref(), group, "{name}");
+    }
 }

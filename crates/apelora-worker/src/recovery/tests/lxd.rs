@@ -81,6 +81,22 @@ async fn a_full_strict_group_is_known_in_advance_and_a_permissive_one_restarts()
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_instance_that_does_not_start_never_joins_another_of_its_strict_spread_group() {
+    let only_s5 = grouped("b", FAILED).with_config("volatile.cluster.group", "gpu");
+    let instances = [grouped("db1", "s1"), grouped("db2", "s2"), grouped("a", FAILED), only_s5];
+    let lab = lxd(&instances, "spread", "strict").await;
+    lab.cluster.set_groups("s5", &["default", "gpu"]).unwrap();
+    lab.make_emptiest("s4");
+    for member in ["s4", "s5"] {
+        lab.cluster.fail_starts(member, None, "Failed to run: forkstart: exit status 1").unwrap();
+    }
+    let _worker = lab.start_and_fence().await;
+    lab.wait_needs_person(330, "a").await;
+    wait_secs(300).await;
+    assert_eq!([lab.asked_targets("a"), lab.asked_targets("b")], [["s4"], ["s5"]]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_compact_group_stays_together() {
     for rigor in ["strict", "permissive"] {
         let lab = lxd(&["a", "b", "c"].map(|name| grouped(name, FAILED)), "compact", rigor).await;
