@@ -46,42 +46,36 @@ pub(super) fn run(command: HostCommand, environment: &EnvVars) -> Result<(), Com
     Agents::refresh_own(&files)?;
     let joined = State(&files).required()?;
     let agents = Agents::new(&files, &joined)?;
-    // A member that cannot be shown to be gone keeps its BMC entry.
-    let gone = |names: &[String]| {
-        let members = if names.is_empty() { None } else { setup::members(&files, environment)?.1 };
-        let is_gone = |name: &&String| members.as_ref().is_some_and(|members| !members.contains(name));
-        Ok::<Vec<_>, CommandError>(names.iter().filter(is_gone).cloned().collect())
-    };
     match command {
         HostCommand::List(output) => list(&agents, output.format),
         HostCommand::Add { name, replace, worker, output } => {
             let (product, members) = setup::members(&files, environment)?;
-            let members = members.unwrap_or_default();
-            let left = gone(replace.as_slice())?;
+            let left = gone(replace.as_slice(), members.as_deref());
             check_seats(&agents, replace.iter().filter(|old| !left.contains(old)))?;
             add(
                 &files,
                 &agents,
-                (&name, product, &members),
+                (&name, product, &members.unwrap_or_default()),
                 Wish { worker, replaces: replace },
                 output.format,
             )
         }
         HostCommand::Remove { names, yes } => {
-            let gone = gone(&names)?;
+            let (product, members) = setup::members(&files, environment)?;
+            let (client, gone) = (product.command(), gone(&names, members.as_deref()));
             check_seats(&agents, names.iter().filter(|name| !gone.contains(name)))?;
             change(&agents, Change::Remove { names: names.clone(), gone: gone.clone() }, yes)?;
             advice::after_removal(&joined.version, &names).iter().try_for_each(|line| print_line(line))?;
             let mut kept = names.iter().filter(|name| !gone.contains(name) && has_bmc(&files, &joined, name));
             kept.try_for_each(|name| {
-                let client = setup::members(&files, environment)?.0.command();
                 print_line(&format!(
                     "{name} may still be in the cluster, so its BMC entry stays. After `{client} cluster remove {name}`, repeat this command."
                 ))
             })
         }
         HostCommand::Replace { old, new, yes } => {
-            let is_gone = !gone(std::slice::from_ref(&old))?.is_empty();
+            let (_, members) = setup::members(&files, environment)?;
+            let is_gone = members.is_some_and(|members| !members.contains(&old));
             let advice =
                 advice::after_removal(&joined.version, &Vec::from_iter(is_gone.then(|| old.clone())));
             change(&agents, Change::Replace { old, new: new.clone(), is_gone }, yes)?;
@@ -90,6 +84,11 @@ pub(super) fn run(command: HostCommand, environment: &EnvVars) -> Result<(), Com
         }
         HostCommand::Promote { names, yes } => promote(&files, &agents, &names, yes),
     }
+}
+
+/// Returns those of `names` that have left the cluster: none, if its `members` cannot be read.
+fn gone(names: &[String], members: Option<&[String]>) -> Vec<String> {
+    names.iter().filter(|name| members.is_some_and(|members| !members.contains(name))).cloned().collect()
 }
 
 /// Refuses to remove a running member of the network lease. It would never learn of a change of the roster.

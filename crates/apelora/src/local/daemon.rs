@@ -39,8 +39,8 @@ impl Daemon {
         // Ubuntu comes with an LXD that most hosts never use.
         daemons.retain(|daemon| !daemon.is_lxd || certificate(daemon).is_some());
         prefer(&mut daemons, |daemon| certificate(daemon).is_some());
-        prefer(&mut daemons, |daemon| daemon.socket.is_some());
         prefer(&mut daemons, |daemon| certificate(daemon).is_some_and(|own| pins.contains(own.trim())));
+        prefer(&mut daemons, |daemon| daemon.socket.is_some());
         daemons
     }
 }
@@ -82,7 +82,8 @@ mod tests {
         assert_eq!(found(&[DEBIAN], &[DEBIAN], ""), [DEBIAN]);
         assert_eq!(found(&[INCUS, SNAP], &[SNAP], ""), [SNAP]);
         assert_eq!(found(&["run/incus", SNAP], &[INCUS], ""), [INCUS]);
-        assert_eq!(found(&[INCUS], &[INCUS, DEBIAN], DEBIAN), [INCUS], "a former LXD has left its files");
+        let both = format!("{INCUS}\n{DEBIAN}");
+        assert_eq!(found(&[INCUS], &[INCUS, DEBIAN], &both), [INCUS], "lxd-to-incus has left LXD's files");
     }
 
     #[test]
@@ -90,5 +91,6 @@ mod tests {
         let both = [INCUS, SNAP];
         assert_eq!(found(&both, &both, ""), both);
         assert_eq!(found(&both, &both, &format!("other\n{SNAP}\n")), [SNAP]);
+        assert_eq!(found(&[SNAP], &both, INCUS), [INCUS], "the protected daemon is stopped");
     }
 }

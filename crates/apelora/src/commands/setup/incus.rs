@@ -104,23 +104,46 @@ fn are_enough(views: &[Result<View, IncusError>]) -> bool {
         .is_some_and(|first| online(first) < 2 || answers.any(|other| other.server.name != first.server.name))
 }
 
-/// Asks for the product if this host is in a cluster of each.
-fn choose_daemon(mut daemons: Vec<Daemon>, args: &SetupArgs) -> Result<Daemon, CommandError> {
-    let has_both = daemons.iter().any(|daemon| daemon.is_lxd != daemons[0].is_lxd) && args.outside.is_none();
-    let wanted = match args.product {
-        None if has_both => Some(questions::product()?),
-        given => given,
-    };
-    daemons.retain(|daemon| wanted.is_none_or(|wanted| daemon.is_lxd == (wanted == ProductName::Lxd)));
-    daemons.into_iter().next().ok_or_else(|| {
-        CommandError::usage(
-            "--product: this host is in no such cluster, or is set up for the other one; leave it out",
-        )
-    })
+/// Returns the daemon of the `wanted` product. Without a wish, a host in a cluster of each gets `None`.
+fn choose_daemon(daemons: &[Daemon], wanted: Option<ProductName>) -> Option<&Daemon> {
+    let first = daemons.first()?;
+    match wanted {
+        Some(wanted) => daemons.iter().find(|daemon| daemon.is_lxd == (wanted == ProductName::Lxd)),
+        None => daemons.iter().all(|daemon| daemon.is_lxd == first.is_lxd).then_some(first),
+    }
+}
+
+/// The file with the cluster's certificate, unless the system's authorities vouch for it.
+fn pin_file(host: &Host) -> Option<PathBuf> {
+    let is_pinned = host.settings.get("incus_server_cert").as_deref() != Some("system");
+    is_pinned.then(|| host.path("incus_server_cert", "incus-cluster.crt"))
 }
 
 impl Connection {
-    pub(super) fn new(host: &Host, args: &SetupArgs) -> Result<Self, CommandError> {
+    /// For `setup`, which asks for the product if this host is in a cluster of each.
+    pub(super) fn choose(host: &Host, args: &SetupArgs) -> Result<Self, CommandError> {
+        let daemons = Daemon::candidates(&host.installation, pin_file(host).as_deref());
+        let only = choose_daemon(&daemons, None);
+        let wanted = match args.product {
+            None if only.is_some() || args.outside.is_some() => return Self::new(host, args, only),
+            None => questions::product()?,
+            Some(given) => given,
+        };
+        let daemon = choose_daemon(&daemons, Some(wanted)).ok_or_else(|| {
+            CommandError::usage(
+                "--product: this host is in no such cluster, or is set up for the other one; leave it out",
+            )
+        })?;
+        Self::new(host, args, Some(daemon))
+    }
+
+    /// For a host that is set up. If its files do not show which of two clusters is meant, it uses only HTTPS.
+    pub(super) fn installed(host: &Host) -> Result<Self, CommandError> {
+        let daemons = Daemon::candidates(&host.installation, pin_file(host).as_deref());
+        Self::new(host, &SetupArgs::default(), choose_daemon(&daemons, None))
+    }
+
+    fn new(host: &Host, args: &SetupArgs, daemon: Option<&Daemon>) -> Result<Self, CommandError> {
         let is_https = |url: &String| !url.starts_with("unix:") && incus_endpoint(url).is_ok();
         let given: Vec<_> = args.incus_url.iter().map(|url| url.trim().to_owned()).collect();
         if let Some(url) = given.iter().find(|url| !is_https(url)) {
@@ -128,14 +151,11 @@ impl Connection {
         }
         let named = host.settings.get("incus_url").unwrap_or_default();
         let named = named.split([',', ' ', '\n', '[', ']', '"', '\'']).map(str::to_owned).filter(is_https);
-        let is_pinned = host.settings.get("incus_server_cert").as_deref() != Some("system");
-        let server_cert = is_pinned.then(|| host.path("incus_server_cert", "incus-cluster.crt"));
-        let daemon = choose_daemon(Daemon::candidates(&host.installation, server_cert.as_deref()), args)?;
-        let socket = daemon.socket.filter(|_| args.outside.is_none());
-        let authority = daemon.folder.join("server.ca");
+        let socket = daemon.and_then(|daemon| daemon.socket.as_ref()).filter(|_| args.outside.is_none());
+        let authority = daemon.map(|daemon| daemon.folder.join("server.ca"));
         Ok(Self {
-            product: if daemon.is_lxd { Product::Lxd } else { Product::Incus },
-            authority: (socket.is_some() && authority.exists()).then_some(authority),
+            product: if daemon.is_some_and(|daemon| daemon.is_lxd) { Product::Lxd } else { Product::Incus },
+            authority: authority.filter(|path| socket.is_some() && path.exists()),
             socket: socket.map(|path| IncusConfig {
                 urls: vec![format!("unix://{}", path.display())],
                 ..IncusConfig::default()
@@ -145,8 +165,8 @@ impl Connection {
                 urls: if given.is_empty() { named.collect() } else { given },
                 client_cert: Some(host.path("incus_client_cert", "incus-client.crt")),
                 client_key: Some(host.path("incus_client_key", "incus-client.key")),
-                server_cert,
-                daemon_folder: Some(daemon.folder),
+                server_cert: pin_file(host),
+                daemon_folder: daemon.map(|daemon| daemon.folder.clone()),
                 state_folder: Some(host.installation.worker_folder()),
                 ..IncusConfig::default()
             },
@@ -191,6 +211,12 @@ impl Connection {
             is_stored && !enrolment::is_pinned(&self.https, &view.server.certificate_fingerprint);
         let is_connected = is_stored && !is_pin_outdated && are_enough(&remote);
         Ok(Cluster { is_connected, is_pin_outdated, ..Cluster::new(view, local.is_some()) })
+    }
+
+    /// Like [`Self::survey`], but asks the worker's endpoints if the socket may be that of another cluster.
+    pub(super) fn survey_protected(mut self, host: &Host) -> Result<Cluster, CommandError> {
+        let cluster = self.survey(host)?;
+        if cluster.is_pin_outdated && self.socket.take().is_some() { self.survey(host) } else { Ok(cluster) }
     }
 
     /// The fingerprints of the certificates that the cluster is known to have had before `present`.
@@ -288,4 +314,21 @@ fn new_identity() -> Result<(String, String), rcgen::Error> {
     params.distinguished_name.push(DnType::CommonName, enrolment::CERTIFICATE_NAME);
     params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
     Ok((params.self_signed(&key)?.pem(), key.serialize_pem()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn between_the_two_products_only_a_wish_decides() {
+        let [incus, lxd] =
+            [false, true].map(|is_lxd| Daemon { is_lxd, folder: PathBuf::new(), socket: None });
+        let both = [incus.clone(), lxd.clone()];
+        assert_eq!(choose_daemon(&both, None), None);
+        assert_eq!(choose_daemon(&both, Some(ProductName::Incus)), Some(&incus));
+        assert_eq!(choose_daemon(&both, Some(ProductName::Lxd)), Some(&lxd));
+        assert_eq!(choose_daemon(&both[1..], None), Some(&lxd));
+        assert_eq!(choose_daemon(&both[1..], Some(ProductName::Incus)), None);
+    }
 }

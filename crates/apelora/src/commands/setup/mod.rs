@@ -52,7 +52,7 @@ pub(super) use questions::confirm;
 pub(super) fn run(args: &SetupArgs, environment: &EnvVars) -> Result<(), CommandError> {
     let (files, _lock) = open(environment)?;
     let host = Host::read(&files, Services::read()?, environment)?;
-    let connection = Connection::new(&host, args)?;
+    let connection = Connection::choose(&host, args)?;
     let joined = State(&files).joined()?.filter(|joined| joined.host().is_some());
     let (mut cluster, mut joining) = (Cluster::default(), None);
     // With the token that it has used, a host goes on like without one.
@@ -114,7 +114,7 @@ pub(super) fn share(args: &SetupArgs, environment: &EnvVars) -> Result<(), Comma
             "only files in /etc/apelora are shared; move the file of {name} there, and change that setting"
         )));
     }
-    let connection = Connection::new(&host, args)?;
+    let connection = Connection::installed(&host)?;
     let mut plan = plan::finish(Plan::default(), &host, true, true);
     sharing::plan_beginning(&mut plan, &host);
     plan.notes.push(
@@ -132,9 +132,10 @@ pub(super) fn members(
     environment: &EnvVars,
 ) -> Result<(Product, Option<Vec<String>>), CommandError> {
     let host = Host::read(files, Services::default(), environment)?;
-    let connection = Connection::new(&host, &SetupArgs::default())?;
-    let Ok(Cluster { product, servers, .. }) = connection.survey(&host) else {
-        return Ok((connection.product, None));
+    let connection = Connection::installed(&host)?;
+    let local_product = connection.product;
+    let Ok(Cluster { product, servers, .. }) = connection.survey_protected(&host) else {
+        return Ok((local_product, None));
     };
     let names: Vec<_> = servers.into_iter().map(|server| server.name).collect();
     Ok((product, Some(names).filter(|names| !names.is_empty())))

@@ -57,9 +57,10 @@ pub(super) fn database(args: &SetupArgs) -> Result<Option<Database>, CommandErro
 }
 
 pub(super) fn product() -> Result<ProductName, CommandError> {
-    const BOTH: &str = "This host is in a cluster of Incus and in one of LXD.";
-    require_terminal(&format!("`apelora setup` --product incus or --product lxd. {BOTH}"))?;
-    let answer = prompt::ask(&format!("{BOTH} Which is Apelora to protect? [incus/lxd]"))?;
+    require_terminal("--product incus or --product lxd, because this host is in a cluster of each")?;
+    let answer = prompt::ask(
+        "This host is in a cluster of Incus and in one of LXD. Which should Apelora protect? [incus/lxd]",
+    )?;
     clap::ValueEnum::from_str(answer.trim(), true)
         .map_err(|_| CommandError::Failed("nothing was changed; answer incus or lxd".to_owned()))
 }
