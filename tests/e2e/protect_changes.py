@@ -50,13 +50,22 @@ def a_new_bmc_password_is_typed_on_a_member_without_a_worker(lab: Lab) -> None:
     bmc = lab.redfish[host.name]
     bmc.change_password()
     host.run(f"apelora bmc check {host.name}", code=1)
+    # The other questions offer what is stored.
+    answers = {
+        r"^Password": lambda _: bmc.password,
+        r"Type yes": lambda _: "yes",
+        r"^(Address|User name)": lambda _: "",
+    }
+
+    def password_after_a_change_elsewhere(_: str) -> str:
+        host.run("echo >>/etc/apelora/bmc-passwords.json && apelora config apply --yes")
+        return bmc.password
+
+    overtaken = next(worker for worker in workers(lab) if worker is not host)
+    late = answers | {r"^Password": password_after_a_change_elsewhere}
+    screen = overtaken.type(f"! apelora bmc add {host.name}", late)
+    assert "changed meanwhile" in screen and f"{host.name}: stored" not in screen, screen
     with one_change(typist) as job:
-        # The other questions offer what is stored.
-        answers = {
-            r"^Password": lambda _: bmc.password,
-            r"Type yes": lambda _: "yes",
-            r"^(Address|User name)": lambda _: "",
-        }
         job.type(typist, f"apelora bmc add {host.name}", answers)
     all_workers_reach_the_bmc(host)
 

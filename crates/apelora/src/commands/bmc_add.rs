@@ -60,14 +60,15 @@ pub(super) fn run(args: BmcAddArgs, environment: &EnvVars) -> Result<(), Command
         let mut dialogue = Dialogue::new(&flags, member, own, existing, password, previous.as_ref());
         dialogue.heading(number, members.len());
         loop {
-            let added = dialogue.ask(&runtime).and_then(|answers| {
-                walk.add(member, existing, &answers)?;
-                Ok(answers.account)
-            });
+            let added = dialogue
+                .ask(&runtime)
+                .and_then(|answers| Ok((walk.add(member, existing, &answers)?, answers.account)));
             match added {
-                Ok(account) => {
+                Ok((report, account)) => {
                     previous = Some(account);
+                    // The other hosts can still refuse the change.
                     reminder = draft.publish()?.or(reminder);
+                    print_raw(&report)?;
                 }
                 Err(Stop::Skipped) => {}
                 Err(Stop::Fatal(error)) => return Err(error),
@@ -130,13 +131,13 @@ impl Walk<'_> {
         Ok(named.map(MemberName::from).collect())
     }
 
-    /// Checks the answers for a member, and stores them if the check passes.
+    /// Checks the answers for a member, and stores them in the draft if the check passes. Returns the report.
     fn add(
         &mut self,
         member: &MemberName,
         existing: Option<&MapEntry>,
         answers: &Answers,
-    ) -> Result<(), Stop> {
+    ) -> Result<String, Stop> {
         let password = &answers.account.password;
         let mut entry = answers.entry(self.files.secret_name(member, &answers.account)?, existing);
         let mut row = self.check(member, &entry, password)?;
@@ -170,9 +171,8 @@ impl Walk<'_> {
             ));
         }
         let advice: String = advice.iter().map(|line| format!("    advice: {}\n", printable(line))).collect();
-        print_raw(&format!("{name}: {outcome}. {verified}\n{advice}"))?;
         self.stored.push(row);
-        Ok(())
+        Ok(format!("{name}: {outcome}. {verified}\n{advice}"))
     }
 
     /// Runs `apelora bmc check` for an entry that is not stored yet.
