@@ -173,6 +173,7 @@ def outside(lab: Lab) -> Cases:
 
     def a_host_outside_is_set_up_with_a_token() -> None:
         install(lab, [host])
+        host.run("apelora setup --outside garbage --dry-run", code=2)
         answers = {
             r"(?i)token.*: $": lambda _: lab.cluster_token(),
             r"\byes\b.*[:?] $": lambda _: "yes",

@@ -41,6 +41,9 @@ pub(super) fn execute(
     environment: &EnvVars,
 ) -> Result<(), CommandError> {
     apply::check_network(&plan.steps)?;
+    let outside = args.outside.as_deref().filter(|_| cluster.needs_token);
+    // A dry run asks for no token, but checks one that is given.
+    outside.filter(|given| !given.is_empty()).map(questions::token).transpose()?;
     announce(host, cluster, plan)?;
     if args.dry_run {
         return Ok(());
@@ -51,8 +54,7 @@ pub(super) fn execute(
     let next = next_steps(args, host, plan);
     if !plan.steps.is_empty() {
         super::confirm(args.yes)?;
-        let token =
-            args.outside.as_deref().filter(|_| cluster.needs_token).map(questions::token).transpose()?;
+        let token = outside.map(questions::token).transpose()?;
         let admin =
             has(|step| matches!(step, Step::AddAdministrator(_))).then(|| questions::administrator(args));
         let unfinished = Unfinished {
