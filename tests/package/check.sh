@@ -108,6 +108,12 @@ monitoring_files_are_installed() {
   done
 }
 
+changelog_links_resolve() {
+  local folder=$root/usr/share/doc/apelora pages page
+  pages=$(grep -oP '\]\(\K[^)#:]+(?=[)#])' "$folder/CHANGELOG.md") || return 1
+  for page in $pages; do ls "$folder/$page" || return 1; done
+}
+
 manual_and_completions() {
   local page
   for page in apelora apelora-server apelora-worker apelora-bmc-check apelora-db-restored; do
@@ -317,6 +323,7 @@ report "the server's unit passes the security review" reviewed 0 15
 report "the worker's unit passes the security review" reviewed 1 16
 report "manual pages and completions are there" manual_and_completions
 report "the alert rules and the dashboard are there" monitoring_files_are_installed
+report "the links of the changelog lead to the manual" changelog_links_resolve
 report "apelora db upgrade makes the schema" upgrade_makes_the_schema
 report "the system boots" boots
 report "the first page of docs/install.md holds word by word" first_page_holds
