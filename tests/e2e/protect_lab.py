@@ -1,6 +1,6 @@
 """Servers as a new user has them: a real Incus cluster, a Debian with systemd on each member, and simulated BMCs.
 
-    protect_lab.py 12|13 PACKAGE.deb      starts the lab for trials by hand, and ends it at Ctrl-C
+    protect_lab.py 12|13 PACKAGE.deb [6.0|7.0|lxd-5.0]      starts the lab for trials by hand, and ends it at Ctrl-C
 
 A host shares its name, its network and /var/lib/incus with its member. It has no route beyond the lab. The BMCs and the
 receiver of messages run on this machine's loopback, and appear in the lab's network through relays.
@@ -359,8 +359,8 @@ def remove_abandoned_labs() -> None:
     clean_up()
 
 
-def by_hand(debian: str, package: str) -> None:
-    lab = Lab(debian, pathlib.Path(package), ROOT / ".work/protect")
+def by_hand(debian: str, package: str, series: str = "7.0") -> None:
+    lab = Lab(debian, pathlib.Path(package), ROOT / ".work/protect", series=series)
     lab.end_at_signals()
     try:
         lab.start()
@@ -382,6 +382,6 @@ def by_hand(debian: str, package: str) -> None:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 3:
+    if len(sys.argv) not in (3, 4):
         sys.exit(__doc__)
     by_hand(*sys.argv[1:])
