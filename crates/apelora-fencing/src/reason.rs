@@ -73,8 +73,8 @@ reasons! {
         "The member has not been Offline for long enough without interruption.",
         "Wait: the grace period starts when this leader first sees it Offline; any other answer resets it.";
     StillRuns, "still_runs", Guard,
-        "The member is Offline but still runs: it reaches the cluster's database, or only its Incus daemon is away.",
-        "Look at Incus on the member. It is switched off when the limit has passed; for longer work: `apelora member work start MEMBER`.";
+        "The member is Offline but still runs: it reaches the cluster's database, or only its daemon is away.",
+        "Look at the cluster's daemon on the member. It is switched off when the limit has passed; for longer work: `apelora member work start MEMBER`.";
     NotMinority, "not_minority", Guard,
         "Half or more of the members are Offline, so this side may be the one that is cut off.",
         "Look at the network and the power first. Members whose BMC reads Off are still proven off; others need a person's confirmation.";

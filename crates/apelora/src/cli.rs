@@ -80,7 +80,7 @@ pub(crate) enum Command {
     /// A power-off, move or start that is under way is finished. It prints the verdict. The exit code is 1 if a
     /// worker is too old to follow, or a member has not confirmed the release of its network lease.
     Disable(SwitchArgs),
-    /// Set this host up to protect an Incus cluster, or join it to a host that is set up.
+    /// Set this host up to protect a cluster of Incus or LXD, or join it to a host that is set up.
     ///
     /// It lists its steps and asks before it changes anything. It only adds what is missing, so it can be repeated.
     Setup(Box<SetupArgs>),

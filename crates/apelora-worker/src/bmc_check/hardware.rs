@@ -76,7 +76,7 @@ impl ReportedHardware {
             row.own_uuid = own.map(|own| own.to_string());
             let Some(own) = own else {
                 let cause =
-                    "the server does not report its own hardware UUID, so it cannot be compared with the map";
+                    "the server is away or reports no hardware UUID, so that cannot be compared with the map";
                 row.add_unverified(Unverified::HardwareUuid, cause);
                 continue;
             };

@@ -7,7 +7,7 @@ const GROUP_MAX: usize = 4;
 const FIRST_SCREEN: &str = "\
 Where to begin:
   apelora status             Is anything down, and is every server protected?
-  apelora setup              Protect the Incus cluster of this host
+  apelora setup              Protect this host's cluster of Incus or LXD
   apelora demo               Try Apelora on a simulated cluster
   apelora help COMMAND       The options of a command, with examples";
 
