@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use apelora_fencing::Product;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::proof_kind::ProofKind;
 pub use apelora_fencing::status::Activity;
@@ -83,6 +84,10 @@ pub struct Status {
     /// Present if the installation has never had a worker or a cluster. The verdict is then about its holds alone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holds: Option<HoldSummary>,
+    /// `lxd`, or `old_lxd` for LXD 5.0. Absent for Incus, and while no worker leads.
+    #[serde(default, skip_serializing_if = "Product::is_incus")]
+    #[schema(value_type = String)]
+    pub product: Product,
 }
 
 /// The verdict for a first glance, with the names of instances apart from the sentences.

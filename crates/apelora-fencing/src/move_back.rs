@@ -10,6 +10,7 @@ use strum::IntoStaticStr;
 
 use crate::cluster_view::ListedStatus;
 use crate::ids::MemberName;
+use crate::product::{Product, return_by_hand};
 use crate::recovery::{InstanceId, RestartStep};
 use crate::restart_plan::{GroupCounts, PlacementGroup, is_in_cluster_group};
 
@@ -50,8 +51,8 @@ pub struct MoveBackCluster {
     pub statuses: BTreeMap<MemberName, String>,
     /// The uptime of the member that gets its instances back, when the history was read.
     pub uptime: Option<Duration>,
-    /// Whether the cluster has said that it reports no uptimes, as LXD 5.0 does.
-    pub lacks_uptimes: bool,
+    /// The program that runs the cluster.
+    pub product: Product,
     /// The cluster groups of that member.
     pub groups: Vec<String>,
     /// The instances of all members.
@@ -128,8 +129,10 @@ pub enum MoveBackRefusal {
     UptimeUnknown(MemberName),
     /// The cluster never reports an uptime.
     #[error(
-        "LXD 5.0 reports no uptimes, so nothing shows that {0} has rebooted: check that it runs no old copies of its \
-         instances, and move them with `lxc move`. This command needs LXD 5.21"
+        "LXD 5.0 reports no uptimes, so nothing shows that {member} has rebooted: check that it runs no old copies of its \
+         instances. To return one, {}. This command needs LXD 5.21",
+        return_by_hand(.0.as_str()),
+        member = .0
     )]
     NoUptimes(MemberName),
     /// There is no proof to compare the uptime with.
@@ -311,7 +314,9 @@ pub fn plan(history: &MoveBackHistory, cluster: &MoveBackCluster) -> Result<Move
 fn check_in_service(history: &MoveBackHistory, cluster: &MoveBackCluster) -> Result<(), MoveBackRefusal> {
     let member = history.member.clone();
     let Some(status) = cluster.statuses.get(&member) else { return Err(MoveBackRefusal::NoMember(member)) };
-    if matches!(ListedStatus::from_name(status), ListedStatus::Moved(_)) {
+    if cluster.product == Product::OldLxd {
+        Err(MoveBackRefusal::NoUptimes(member))
+    } else if matches!(ListedStatus::from_name(status), ListedStatus::Moved(_)) {
         Err(MoveBackRefusal::Evacuated(member, status.clone()))
     } else if !is_working(status) {
         Err(MoveBackRefusal::NotOnline(member, status.clone()))
@@ -327,7 +332,6 @@ fn check_in_service(history: &MoveBackHistory, cluster: &MoveBackCluster) -> Res
 fn check_rebooted(history: &MoveBackHistory, cluster: &MoveBackCluster) -> Result<(), MoveBackRefusal> {
     let member = history.member.clone();
     match (cluster.uptime, history.proof_age) {
-        (None, _) if cluster.lacks_uptimes => Err(MoveBackRefusal::NoUptimes(member)),
         (None, _) => Err(MoveBackRefusal::UptimeUnknown(member)),
         (_, None) => Err(MoveBackRefusal::NoProof(member)),
         (Some(uptime), Some(proof_age)) if uptime >= proof_age => {

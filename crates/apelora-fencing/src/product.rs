@@ -1,4 +1,4 @@
-//! Which program runs the cluster. It changes advice, and no decision.
+//! Which program runs the cluster. It changes advice and what commands offer, but no guard of the fencing.
 
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +46,11 @@ impl Product {
 pub const OLD_LXD_LIMITS: &str = "LXD 5.0 reports no uptimes, so Apelora cannot see that a server has rebooted. A \
     shutdown lock lasts its full time, you are asked whether instances run twice whenever a recovered server returns, \
     and `apelora member move-back` refuses. LXD 5.21 has none of these limits.";
+
+/// Says how to return an instance to `member` on [`Product::OldLxd`].
+pub fn return_by_hand(member: &str) -> String {
+    format!("run `lxc stop`, `lxc move NAME --target {member}` and `lxc start`, each with its `--project`")
+}
 
 #[cfg(test)]
 mod tests {

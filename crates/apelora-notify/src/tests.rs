@@ -62,6 +62,7 @@ fn status(s3: MemberState, findings: &[Finding], down: &[&str]) -> Status {
         instances: 6,
         down: down.iter().map(ToString::to_string).collect(),
         holds: None,
+        product: apelora_fencing::Product::Incus,
     }
 }
 

@@ -36,7 +36,7 @@ pub fn incident(viewer: &Viewer, detail: &IncidentDetail, status: Option<&Status
             ol.timeline { @for step in steps { (step_item(clock, step)) } }
             @for note in notes { p.quiet { (note) } }
         }
-        (verdict::away(server.into_iter(), false))
+        @if let Some(status) = status { (verdict::away(status.product, server.into_iter(), false)) }
         @if !records.is_empty() { section #records.card { h2 { "Evidence" } (failure_timeline::records(clock, records)) } }
         section #report.card {
             details #markdown {

@@ -89,7 +89,7 @@ pub fn server(viewer: &Viewer, page: &ServerPage<'_>, permissions: &ServerPermis
         }
         @if permissions.end_boot && may_be_booting(member) { (end_boot_card(viewer, member)) }
         @if has_failed(member) { (failure_timeline::card(clock, detail, page.incidents, true)) }
-        @if findings.iter().all(|finding| finding.code != MAY_RUN_TWICE) { (verdict::away(server.into_iter(), true)) }
+        @if findings.iter().all(|finding| finding.code != MAY_RUN_TWICE) { (verdict::away(status.product, server.into_iter(), true)) }
         @if member.has_work_lock() { (planned_work_card(viewer, member, &permissions.holds)) }
         (instances::card(status, page.instances, &member.name))
         @if let Some((server, node)) = server.zip(member.node_uuid.as_ref()) {

@@ -76,7 +76,7 @@ pub fn servers(viewer: &Viewer, page: &ServersPage<'_>) -> String {
         (verdict::headline(status).render(None))
         (verdict::problems_with_actions(&findings, None, &actions))
         @for failed in page.failures { (failure_timeline::card(clock, &failed.detail, page.incidents, false)) }
-        (verdict::away(status.servers.iter().filter(is_reported), true))
+        (verdict::away(status.product, status.servers.iter().filter(is_reported), true))
         (server_grid(status, &members.members))
         (simulation::form(viewer, page.simulated))
         (verdict::notes(&findings, None))

@@ -1,6 +1,8 @@
 //! Shows the verdict: its headline, and its findings with what to do.
 
 use apelora_api::{Brief, Finding, INSTANCES_AWAY, Level, ServerStatus, Status};
+use apelora_fencing::Product;
+use apelora_fencing::product::return_by_hand;
 use maud::{Markup, html};
 
 use crate::documents;
@@ -151,15 +153,23 @@ pub(crate) fn notes(findings: &[&Finding], server: Option<&str>) -> Markup {
     card("notes", "Worth knowing", &notes.collect::<Vec<_>>(), server, &|_| html! {})
 }
 
-/// Names the instances that have not returned to `servers`, with the command that brings them back.
-pub(crate) fn away<'a>(servers: impl Iterator<Item = &'a ServerStatus>, links_to_incident: bool) -> Markup {
+/// Names the instances that have not returned to `servers`, and says how to bring them back.
+pub(crate) fn away<'a>(
+    product: Product,
+    servers: impl Iterator<Item = &'a ServerStatus>,
+    links_to_incident: bool,
+) -> Markup {
     html! {
         @for server in servers.filter(|server| !server.away.is_empty()) {
             section.card.away id={ "away-" (url_encode(&server.name)) } {
                 h2 { (server.name) " is back, and " (count(server.away.len(), "instance")) @if server.away.len() == 1 { " is" } @else { " are" } " still away" }
                 p { (names(&server.away)) }
-                p { "They can stay where they are. This command shows a plan, and brings them back:" }
-                pre { code { "apelora member move-back " (shell_quote(&server.name)) } }
+                @if product == Product::OldLxd {
+                    p { (prose(&format!("They can stay where they are. To return one, {}.", return_by_hand(&server.name)))) }
+                } @else {
+                    p { "They can stay where they are. This command shows a plan, and brings them back:" }
+                    pre { code { "apelora member move-back " (shell_quote(&server.name)) } }
+                }
                 @if links_to_incident { p { a href=(incident_url(&server.name)) { "What happened to " (server.name) } } }
             }
         }
@@ -244,6 +254,23 @@ mod tests {
     fn every_runbook_exists() {
         for (_, _, path) in RUNBOOKS {
             assert!(documents::exists(path), "{path}");
+        }
+    }
+
+    #[test]
+    fn move_back_is_offered_only_where_it_works() {
+        let server: ServerStatus = serde_json::from_value(serde_json::json!({
+            "name": "s3", "state": "running", "protected": true, "planned_work": false, "instances": 0,
+            "immovable": [], "away": ["db"],
+        }))
+        .unwrap();
+        for (product, works) in [(Product::Incus, true), (Product::Lxd, true), (Product::OldLxd, false)] {
+            let card = away(product, [&server].into_iter(), false).into_string();
+            assert_eq!(
+                (card.contains("move-back s3"), card.contains("--target s3")),
+                (works, !works),
+                "{card}"
+            );
         }
     }
 }

@@ -7,13 +7,12 @@ use apelora_fencing::Product;
 use apelora_fencing::foreign_text::quotable;
 use apelora_fencing::stored_rows::DoubleRun;
 
-use crate::facts::{Facts, LeaderView, Server};
+use crate::facts::{Facts, Server};
 use crate::findings::finding;
 use crate::text::Names;
 
 pub(crate) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
-    let is_old_lxd =
-        matches!(&facts.watch, LeaderView::Current(leading) if leading.product == Product::OldLxd);
+    let is_old_lxd = facts.product() == Product::OldLxd;
     let describe = |server: &Server<'_>| {
         let (name, found) = (server.name, server.double_run?);
         let cause = match found.has_kept_running {

@@ -161,6 +161,11 @@ impl<'a> Facts<'a> {
     pub(crate) fn members(&self) -> impl Iterator<Item = &Server<'a>> + Clone {
         self.servers.iter().filter(|server| server.condition.state != MemberState::NotAMember)
     }
+
+    /// The program that runs the cluster. Without a leader, Incus is assumed.
+    pub(crate) fn product(&self) -> Product {
+        if let LeaderView::Current(leading) = &self.watch { leading.product } else { Product::Incus }
+    }
 }
 
 impl<'a> Server<'a> {

@@ -30,6 +30,7 @@ pub fn verdict_on_holds(facts: &Facts<'_>, holds: HoldSummary) -> Status {
         instances: 0,
         down: Vec::new(),
         holds: Some(holds),
+        product: facts.product(),
     }
 }
 

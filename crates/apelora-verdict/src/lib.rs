@@ -89,6 +89,7 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
         instances: placed.len(),
         down: placed.iter().filter(|instance| instance.is_down()).map(Placed::label).collect(),
         holds: None,
+        product: facts.product(),
     };
     (status.headline, status.brief) = match headline {
         Some(headline) => (headline.clone(), headline.into()),

@@ -7,7 +7,7 @@ use apelora_fencing::Product;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::forecast::Gap;
 use apelora_fencing::foreign_text::quotable;
-use apelora_fencing::product::OLD_LXD_LIMITS;
+use apelora_fencing::product::{OLD_LXD_LIMITS, return_by_hand};
 use apelora_fencing::status::Health;
 
 use crate::facts::{CurrentPass, Facts, Server};
@@ -29,7 +29,7 @@ pub(crate) fn about_cluster(
         .filter_map(health)
         .chain(others.filter(is_mapped).map(|server| unknown_map_entry(server, facts)));
     notes
-        .chain(facts.members().filter_map(instances_away))
+        .chain(facts.members().filter_map(|server| instances_away(server, leading.product)))
         .chain(facts.members().filter_map(former_node))
         .chain(unbound(facts))
         .chain(gaps(facts, leading.product))
@@ -59,12 +59,16 @@ pub(crate) fn about_messages(facts: &Facts<'_>, occasion: &str) -> Option<Findin
 }
 
 /// Says that instances have not returned to a server that is back. After a week, that counts as intended.
-fn instances_away(server: &Server<'_>) -> Option<Draft> {
+fn instances_away(server: &Server<'_>, product: Product) -> Option<Draft> {
     let away = server.away().filter(|away| away.is_recent && server.double_run.is_none())?;
     let (names, member) = (Names(away.names.clone()), server.name);
-    let sentence = format!("{member} is back, and {names} {} still on other servers.", names.is());
+    let (remedy, command) = match product {
+        Product::OldLxd => (format!(" To return one, {}.", return_by_hand(member.as_str())), None),
+        _ => (String::new(), Some(format!("apelora member move-back {member}"))),
+    };
+    let sentence = format!("{member} is back, and {names} {} still on other servers.{remedy}", names.is());
     let note = finding(INSTANCES_AWAY, Level::Protected, sentence).about(&Names::from_iter([member]));
-    Some(note.with_command(format!("apelora member move-back {member}")))
+    Some(note.with_command(command))
 }
 
 fn health(server: &Server<'_>) -> Option<Draft> {

@@ -23,7 +23,7 @@ impl Situation {
         let cluster = MoveBackCluster {
             statuses: ["s1", "s2", "s3", "s4"].map(|member| (member.into(), "Online".to_owned())).into(),
             uptime: Some(Duration::from_secs(100)),
-            lacks_uptimes: false,
+            product: Product::Incus,
             groups: vec!["default".to_owned()],
             instances: BTreeMap::new(),
         };
@@ -215,6 +215,7 @@ fn only_a_member_that_is_in_service_and_has_rebooted_gets_instances() {
         (|s| s.history.fenced = true, "s3 still counts as proven off"),
         (|s| s.history.maintenance.push("power_lock".into()), "s3 is in maintenance (power_lock)"),
         (|s| s.history.proof_age = None, "no proof of s3 is stored"),
+        (|s| (s.cluster.product, s.history.fenced) = (Product::OldLxd, true), "LXD 5.0 reports no uptimes"),
         (|s| s.cluster.uptime = None, "s3 does not report its uptime"),
         (|s| s.cluster.uptime = Some(Duration::from_secs(599)), "a Restart from s1"),
         (

@@ -1,5 +1,7 @@
 //! Tests the advice for a cluster of LXD.
 
+use apelora_fencing::status::AwayInstances;
+
 use super::*;
 
 fn lxd(product: Product) -> Cluster {
@@ -37,4 +39,14 @@ fn on_lxd_5_0_a_reboot_does_not_end_the_doubt_about_a_second_copy() {
         sentence.contains("LXD 5.0 cannot show") && sentence.ends_with("Then: `apelora member dismiss s3`."),
         "{sentence}"
     );
+}
+
+#[test]
+fn on_lxd_5_0_instances_return_by_hand() {
+    let mut cluster = lxd(Product::OldLxd);
+    cluster.member("s3").status.away = Some(AwayInstances { names: vec!["db".to_owned()], is_recent: true });
+    let status = cluster.verdict();
+    let note = &status.findings[0];
+    assert!(note.sentence.contains("`lxc move NAME --target s3`"), "{}", note.sentence);
+    assert_eq!((&note.command, status.product), (&None, Product::OldLxd));
 }

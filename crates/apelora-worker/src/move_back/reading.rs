@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use apelora_fencing::Product;
 use apelora_fencing::move_back::{
     self, CurrentInstance, MoveBackCluster, MoveBackHistory, MoveBackPlan, MoveSettings, is_working,
 };
@@ -14,14 +15,13 @@ use tokio::time::Instant;
 
 use super::{MoveBack, MoveBackError, read_deadline};
 use crate::background_read::slow_read_deadline;
+use crate::cluster_view::product;
 use crate::instance_groups;
 use crate::iso_volumes::{AttachedVolume, possible_isos};
 use crate::restricted::or_hidden;
 
 /// Time limit for listing all instances. Listing takes 30 s or more while another member is down.
 const INSTANCES_TIMEOUT: Duration = Duration::from_secs(45);
-/// The code with which LXD 5.0 refuses to tell an uptime.
-const NOT_IMPLEMENTED: u64 = 501;
 
 impl MoveBack {
     /// Reads the cluster and makes the plan. `history` must have been read just now.
@@ -37,16 +37,16 @@ impl MoveBack {
             let members = self.members().await?;
             let mut cluster = MoveBackCluster {
                 statuses: members.iter().map(|m| (m.name.as_str().into(), m.status.clone())).collect(),
+                product: product(&self.client().server(read_deadline()).await?),
                 ..MoveBackCluster::default()
             };
-            // Without a working member the plan is a refusal, whatever the other answers are.
-            if let Some(member) =
-                members.into_iter().find(|m| m.name == self.member.as_str() && is_working(&m.status))
+            // On LXD 5.0, or without a working member, the plan is a refusal, whatever the other answers are.
+            if cluster.product != Product::OldLxd
+                && let Some(member) =
+                    members.into_iter().find(|m| m.name == self.member.as_str() && is_working(&m.status))
             {
                 let elapsed = history_read_at.elapsed();
                 let uptime = self.client().uptime(&member.name, slow_read_deadline()).await;
-                cluster.lacks_uptimes =
-                    uptime.as_ref().is_err_and(|error| error.code() == Some(NOT_IMPLEMENTED));
                 cluster.uptime = uptime.ok().map(|uptime| uptime.saturating_sub(elapsed));
                 cluster.groups = member.groups;
                 cluster.instances = self.read_instances().await?;

@@ -53,6 +53,7 @@ fn no_verdict(failure: &CommandError) -> Status {
         instances: 0,
         down: Vec::new(),
         holds: None,
+        product: apelora_fencing::Product::default(),
     }
 }
 
