@@ -25,6 +25,10 @@ const LIST_PAUSE: Duration = Duration::from_secs(5);
 const QUIET_LIST_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause between two lists while a restart waits for one.
 const URGENT_LIST_PAUSE: Duration = Duration::from_millis(200);
+/// How long an awaited instance must be seen running.
+///
+/// Incus also lists one as running for seconds while its start fails. At a boot it tries three times, 5 s apart.
+const START_PROOF_TIME: Duration = Duration::from_secs(15);
 /// How long after its arrival an answer may be acted on. A slow answer lasts longer, by the time it took.
 const SIGHTING_LIFETIME: Duration = Duration::from_secs(2);
 
@@ -51,6 +55,8 @@ pub(super) struct Entry {
     pub(super) sighting: Option<Sighting>,
     /// Why the instance does not run any more.
     stop: Option<Stop>,
+    /// Whether it was awaited, and has been seen running for less than [`START_PROOF_TIME`].
+    is_start_unproven: bool,
     /// When it last ran.
     ran_at: Option<BootTime>,
     /// When the latest answer that showed it running was requested. Unlike `ran_at`, it is never a guess.
@@ -92,8 +98,13 @@ impl Entry {
         });
         let Ok(settings) = &listed.settings else { return };
         if listed.state == InstanceState::Running {
+            let is_new = self.running_since.is_none_or(|since| requested_at.since(since) < START_PROOF_TIME);
+            self.is_start_unproven = is_new && (self.is_start_unproven || self.unwanted_stop().is_some());
             (self.stop, self.ran_at) = (None, Some(requested_at));
             return;
+        }
+        if std::mem::take(&mut self.is_start_unproven) {
+            self.stop = Some(Stop::failed_start(cx.now, ran_at));
         }
         let was_unseen = self.sighting.as_ref().is_none_or(|seen| seen.problem.is_some());
         let has_stopped = listed.state == InstanceState::Error
@@ -345,8 +356,8 @@ impl Inventory {
         }
         let valid_until = now + now.since(requested_at) + SIGHTING_LIFETIME;
         entry.sighting = Some(Sighting { member, state, problem, ticket, requested_at, valid_until });
-        // No event says that an `Error` has ended.
-        if entry.is_error_new() {
+        // No event says that an `Error` has ended, or that a start has held.
+        if entry.is_error_new() || (entry.is_start_unproven && state == InstanceState::Running) {
             self.unchanged_since = None;
         }
     }

@@ -48,6 +48,11 @@ impl Stop {
         Self { cause: StopCause::Interrupted, since: now, ran_at, cleared_at: None, was_unseen: false }
     }
 
+    /// Begins to follow an awaited instance that was listed as running only for a moment.
+    pub(super) const fn failed_start(now: BootTime, ran_at: BootTime) -> Self {
+        Self { cause: StopCause::FailedStart, ..Self::new(now, ran_at) }
+    }
+
     /// Continues a stop that an earlier leader has stored.
     pub(super) fn resumed(stored: &Instance) -> Self {
         let cause = if stored.was_running { StopCause::Interrupted } else { StopCause::FailedStart };

@@ -190,3 +190,35 @@ async fn an_instance_of_higher_priority_that_hangs_only_delays_the_others() {
         lab.wait_running(90, "web").await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_that_is_listed_as_running_while_its_start_fails_is_named() {
+    let lab = RecoveryHarness::new(&[container("odd")]).await;
+    lab.make_emptiest("s2");
+    lab.cluster.fail_starts("s2", None, "Failed to run: forkstart: exit status 1").unwrap();
+    let _worker = lab.start_and_fence().await;
+    lab.wait_for(20, "a start", || !lab.start_requests("odd").is_empty()).await;
+    set_fault(&lab, Some(InstanceFault::Reports(json!({"status": "Running"}))));
+    let reads = || lab.requests("GET", "/1.0/instances").len();
+    let before = reads();
+    lab.wait_for(20, "the instance is read", || reads() > before).await;
+    wait_secs(1).await;
+    lab.cluster.set_instance_config("default", "odd", "volatile.last_state.power", "STOPPED").unwrap();
+    set_fault(&lab, None);
+    wait_secs(60).await;
+    let status = lab.instance_status("s2", "default", "odd");
+    assert!(status.needs_person && status.sentence.contains("has failed to start"), "{status:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_soon_after_a_restart_is_the_owners_once_the_start_has_held() {
+    let lab = RecoveryHarness::new(&[container("odd")]).await;
+    let _worker = lab.start_and_fence().await;
+    let host = lab.wait_running(20, "odd").await;
+    wait_secs(25).await;
+    set_fault(&lab, Some(InstanceFault::Reports(json!({"status": "Stopped"}))));
+    lab.cluster.set_instance_config("default", "odd", "volatile.last_state.power", "STOPPED").unwrap();
+    wait_secs(60).await;
+    let status = lab.instance_status(&host, "default", "odd");
+    assert!(!status.needs_person, "{status:?}");
+}
