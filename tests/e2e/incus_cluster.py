@@ -533,6 +533,11 @@ class Bmcs:
         self.tell(f'lose {member}')
         eventually(lambda: f'{member}=off,asked' in self.tell('status'), 30, f'the BMC of {member} reads Off')
 
+    def switch_on(self, member: str) -> None:
+        """Switches the BMC on, once every power-off that it has taken is carried out."""
+        eventually(lambda: not re.search(rf'\b{member}=\w+,ending', self.tell('status')), 60, f'{member} is ended')
+        self.tell(f'on {member}')
+
     def lie_once(self, member: str) -> None:
         """This BMC answers its next power-off and reads Off from then on, but the member keeps running."""
         (self.folder / f'spare-{member}').touch()

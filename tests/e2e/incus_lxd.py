@@ -17,7 +17,7 @@ def no_uptimes(site: Site) -> None:
     hosts = [site.runs_elsewhere(instance, "m3") for instance in (web, db)]
     site.power_offs(m3=1)
     site.warnings = 1
-    site.bmcs.tell("on m3")
+    site.bmcs.switch_on("m3")
     site.cluster.script("heal", "m3")
 
     def findings() -> dict[str, str]:

@@ -55,7 +55,7 @@ def placement_rules(site: Site) -> None:
         assert started[earlier] < started[later], f"{later} started before {earlier}: {started}"
     assert (started[queue] - started[db]).total_seconds() >= START_DELAY, f"the delay of {db} was not kept: {started}"
 
-    site.bmcs.tell("on m3")
+    site.bmcs.switch_on("m3")
     cluster.script("heal", "m3")
     eventually(cluster.all_online, 90, "m3 is back")
     eventually(lambda: not fault_entries(site, "m3"), 60, "its node is released again")

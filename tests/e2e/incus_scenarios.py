@@ -55,7 +55,7 @@ def cut(site):
     audited(site, 'm3')
     shown(site, 'm3')
     # It comes back, with the network: what was moved does not start there again.
-    site.bmcs.tell('on m3')
+    site.bmcs.switch_on('m3')
     site.cluster.script('heal', 'm3')
     eventually(site.cluster.all_online, 90, 'm3 is back')
     cache.counts(starts=2)
@@ -162,7 +162,7 @@ def returned(site):
     # The storage keeps the dead host's leases until it boots: the starts fail, and are tried again.
     eventually(lambda: 'starting' in [step for step, _ in site.steps().values()], LONG, 'a restart is under way')
     equal(site.cluster.running(), set(), 'what runs when m3 comes back')
-    site.bmcs.tell('on m3')
+    site.bmcs.switch_on('m3')
     site.cluster.script('heal', 'm3')
     eventually(site.cluster.all_online, 90, 'm3 is back')
     site.wait_for('recovered', 'm3', LONG)
@@ -280,7 +280,7 @@ def gap(site):
     site.runs_elsewhere(web, 'm3')
     site.power_offs(m3=1)
     worker.kill()
-    site.bmcs.tell('on m3')
+    site.bmcs.switch_on('m3')
     site.cluster.script('heal', 'm3')
     eventually(site.cluster.all_online, 90, 'm3 is back')
     eventually(lambda: site.cluster.is_ready('m3'), 90, 'm3 takes instances')
@@ -381,7 +381,7 @@ def booting(site):
     site.wait_for('cluster_unreadable', '', LONG)
     eventually(lambda: site.bmcs.tell('status').count('=off,asked') == len(MEMBERS), 60, 'all are off')
     for member in MEMBERS:
-        site.bmcs.tell(f'on {member}')
+        site.bmcs.switch_on(member)
     for member in ('m1', 'm2'):
         site.cluster.script('heal', member)
     site.wait_for('state', 'm3: booting', LONG)
@@ -405,7 +405,7 @@ def switched_on(site):
     site.broken()
     site.bmcs.tell('lose m3')
     eventually(lambda: 'starting' in [step for step, _ in site.steps().values()], LONG, 'a restart is under way')
-    site.bmcs.tell('on m3')
+    site.bmcs.switch_on('m3')
     site.wait_for('withdrawn', 'm3', LONG)
     site.wait_for('state', 'm3: booting', 60)
     # A start that was in flight ends. After that, the storage would allow a start: only the worker prevents it.

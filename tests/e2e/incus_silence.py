@@ -110,7 +110,7 @@ def crash_in_move_back(site):
     cluster.script("cut", "m3", "all")
     site.wait_for("recovered", "m3", LONG)
     site.runs_elsewhere(web, "m3")
-    site.bmcs.tell("on m3")
+    site.bmcs.switch_on("m3")
     cluster.heal_all()
     eventually(lambda: verdict(site)["level"] == "protected", LONG, "the cluster is protected again")
     configure(web, config={"raw.lxc": f"{cluster.settings['WITNESS']}\nlxc.hook.pre-start = /bin/sleep 10"})

@@ -281,7 +281,7 @@ class Lab:
 
     def switch_on(self, member: str) -> None:
         """What a person does after the repair."""
-        self.bmcs.tell(f"on {member}")
+        self.bmcs.switch_on(member)
         self.cluster.script("heal", member)
         self.hosts[member].boot()
 

@@ -138,7 +138,7 @@ class Server:
     def boot(self) -> None:
         """Incus starts when the host's systemd says so."""
         assert self.is_off.is_set(), f"{self.name} runs"
-        self.host.lab.bmcs.tell(f"on {self.name}")
+        self.host.lab.bmcs.switch_on(self.name)
         self.set_cards("up")
         self.host.boot(is_awaited=False)
         self.watch()

@@ -72,7 +72,7 @@ def install(lab: Lab, hosts: list[Host], package: pathlib.Path | None = None) ->
     # A BMC that reads Off while its member runs is no longer trusted.
     for member in MEMBERS:
         if f"{member}=off" in lab.bmcs.tell("status"):
-            lab.bmcs.tell(f"on {member}")
+            lab.bmcs.switch_on(member)
     lab.cluster.recover()
     at_once(one, hosts)
 

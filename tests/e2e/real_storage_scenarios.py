@@ -61,7 +61,7 @@ def back_after_takeover(site: Site) -> None:
     """The server is switched on after its locks were taken over. It joins the lockspace, and starts nothing."""
     crash(site)
     starts = site.hosts()
-    site.bmcs.tell(f"on {VICTIM}")
+    site.bmcs.switch_on(VICTIM)
     site.cluster.power_on(VICTIM)
     site.wait_until_protected()
     equal(site.hosts(), starts, "starts of the container")
