@@ -86,7 +86,7 @@ DONE=0
 run_suites() {
   local name told=$SECONDS
   for name in "$@"; do
-    if [[ ${FORMS[$name]} = ci ]] || grep -qx "$name alone" scripts/lib/suites.txt; then
+    if [[ ${FORMS[$name]} = ci ]] || grep -qxE "$name( ${FORMS[$name]})? alone" scripts/lib/suites.txt; then
       wait_until_fewer_than 1
       start_suite "$name"
       wait_until_fewer_than 1
