@@ -48,6 +48,7 @@ def all_workers_reach_the_bmc(host: Host) -> None:
 def a_new_bmc_password_is_typed_on_a_member_without_a_worker(lab: Lab) -> None:
     typist, host = plain_member(lab), leader_with_redfish(lab)
     bmc = lab.redfish[host.name]
+    old = json.dumps(bmc.password)
     bmc.change_password()
     host.run(f"apelora bmc check {host.name}", code=1)
     # The other questions offer what is stored.
@@ -58,7 +59,9 @@ def a_new_bmc_password_is_typed_on_a_member_without_a_worker(lab: Lab) -> None:
     }
 
     def password_after_a_change_elsewhere(_: str) -> str:
-        host.run("echo >>/etc/apelora/bmc-passwords.json && apelora config apply --yes")
+        passwords = host.root / "etc/apelora/bmc-passwords.json"
+        passwords.write_text(passwords.read_text().replace(old, '"mistyped"'))
+        host.run("apelora config apply --yes")
         return bmc.password
 
     overtaken = next(worker for worker in workers(lab) if worker is not host)
