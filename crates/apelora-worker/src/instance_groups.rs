@@ -44,7 +44,7 @@ pub(crate) async fn keep_cluster_group(client: &Client, id: &InstanceId, group: 
     Ok(())
 }
 
-/// Writes the group only to an instance of LXD that has no group of either kind: somebody may have given it another.
+/// Sets `group` on LXD, unless the instance has a cluster group or a placement group: its owner may have set one since.
 async fn write_back(
     client: &Client,
     id: &InstanceId,

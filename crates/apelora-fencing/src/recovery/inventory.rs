@@ -25,7 +25,7 @@ const LIST_PAUSE: Duration = Duration::from_secs(5);
 const QUIET_LIST_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause between two lists while a restart waits for one.
 const URGENT_LIST_PAUSE: Duration = Duration::from_millis(200);
-/// How long an awaited instance must be seen running.
+/// How long an instance that was down must be seen running before a stop counts as its owner's.
 ///
 /// Incus also lists one as running for seconds while its start fails. At a boot it tries three times, 5 s apart.
 const START_PROOF_TIME: Duration = Duration::from_secs(15);
@@ -55,7 +55,7 @@ pub(super) struct Entry {
     pub(super) sighting: Option<Sighting>,
     /// Why the instance does not run any more.
     stop: Option<Stop>,
-    /// Whether it was awaited, and has been seen running for less than [`START_PROOF_TIME`].
+    /// Whether it was down against its owner's will, and has since been seen running for under [`START_PROOF_TIME`].
     is_start_unproven: bool,
     /// When it last ran.
     ran_at: Option<BootTime>,

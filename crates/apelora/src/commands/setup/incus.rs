@@ -120,7 +120,7 @@ fn pin_file(host: &Host) -> Option<PathBuf> {
 }
 
 impl Connection {
-    /// For `setup`, which asks for the product if this host is in a cluster of each.
+    /// Connects for `setup`. If this host is in both an Incus and an LXD cluster, it asks which one to protect.
     pub(super) fn choose(host: &Host, args: &SetupArgs) -> Result<Self, CommandError> {
         let daemons = Daemon::candidates(&host.installation, pin_file(host).as_deref());
         let only = choose_daemon(&daemons, None);
