@@ -43,6 +43,15 @@ impl Daemon {
         prefer(&mut daemons, |daemon| daemon.socket.is_some());
         daemons
     }
+
+    /// Like [`Self::candidates`], for `setup`. If the pinned daemon is stopped, another one may have replaced it.
+    pub(crate) fn choices(installation: &Installation, pinned: Option<&Path>) -> Vec<Self> {
+        let mut daemons = Self::candidates(installation, pinned);
+        if daemons.iter().all(|daemon| daemon.socket.is_none()) {
+            daemons.extend(Self::candidates(installation, None).into_iter().filter(|it| it.socket.is_some()));
+        }
+        daemons
+    }
 }
 
 /// Keeps the daemons that are `wanted`, if there are any.
@@ -60,8 +69,17 @@ mod tests {
     const SNAP: &str = "var/snap/lxd/common/lxd";
     const DEBIAN: &str = "var/lib/lxd";
 
-    /// Each folder in `members` has a certificate, whose text is the folder's name.
     fn found(sockets: &[&str], members: &[&str], pinned: &str) -> Vec<String> {
+        found_by(Daemon::candidates, sockets, members, pinned)
+    }
+
+    /// Each folder in `members` has a certificate, whose text is the folder's name.
+    fn found_by(
+        find: fn(&Installation, Option<&Path>) -> Vec<Daemon>,
+        sockets: &[&str],
+        members: &[&str],
+        pinned: &str,
+    ) -> Vec<String> {
         let root = tempfile::tempdir().unwrap();
         for (folders, file) in [(sockets, "unix.socket"), (members, "cluster.crt")] {
             for folder in folders {
@@ -72,7 +90,7 @@ mod tests {
         fs::write(root.path().join("pin"), pinned).unwrap();
         let installation = Installation::new(&vec![("APELORA_INSTALL_ROOT".into(), root.path().into())]);
         let name = |daemon: Daemon| daemon.folder.strip_prefix(root.path()).unwrap().display().to_string();
-        Daemon::candidates(&installation, Some(&root.path().join("pin"))).into_iter().map(name).collect()
+        find(&installation, Some(&root.path().join("pin"))).into_iter().map(name).collect()
     }
 
     #[test]
@@ -92,5 +110,14 @@ mod tests {
         assert_eq!(found(&both, &both, ""), both);
         assert_eq!(found(&both, &both, &format!("other\n{SNAP}\n")), [SNAP]);
         assert_eq!(found(&[SNAP], &both, INCUS), [INCUS], "the protected daemon is stopped");
+    }
+
+    #[test]
+    fn setup_can_leave_a_pinned_daemon_only_if_that_is_stopped() {
+        let both = [INCUS, DEBIAN];
+        let choices = |sockets: &[&str]| found_by(Daemon::choices, sockets, &both, DEBIAN);
+        assert_eq!(choices(&[INCUS]), [DEBIAN, INCUS], "a former LXD has left its files");
+        assert_eq!(choices(&both), [DEBIAN]);
+        assert_eq!(choices(&[]), [DEBIAN]);
     }
 }

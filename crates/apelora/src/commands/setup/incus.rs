@@ -122,7 +122,7 @@ fn pin_file(host: &Host) -> Option<PathBuf> {
 impl Connection {
     /// Connects for `setup`. If this host is in both an Incus and an LXD cluster, it asks which one to protect.
     pub(super) fn choose(host: &Host, args: &SetupArgs) -> Result<Self, CommandError> {
-        let daemons = Daemon::candidates(&host.installation, pin_file(host).as_deref());
+        let daemons = Daemon::choices(&host.installation, pin_file(host).as_deref());
         let only = choose_daemon(&daemons, None);
         let wanted = match args.product {
             None if only.is_some() || args.outside.is_some() => return Self::new(host, args, only),
