@@ -29,6 +29,8 @@ pub(super) struct Cluster {
     pub(super) servers: Vec<Server>,
     /// The member that this host is.
     pub(super) own: Option<String>,
+    /// The name by which Apelora knows this host.
+    pub(super) host_name: String,
     pub(super) is_healing_on: bool,
     /// The names for which Incus renews its certificate by ACME.
     pub(super) acme_domains: Vec<String>,
@@ -210,7 +212,8 @@ impl Connection {
         let is_pin_outdated =
             is_stored && !enrolment::is_pinned(&self.https, &view.server.certificate_fingerprint);
         let is_connected = is_stored && !is_pin_outdated && are_enough(&remote);
-        Ok(Cluster { is_connected, is_pin_outdated, ..Cluster::new(view, local.is_some()) })
+        let host_name = host.settings.get("host").unwrap_or_else(|| host.name.clone());
+        Ok(Cluster { host_name, is_connected, is_pin_outdated, ..Cluster::new(view, local.is_some()) })
     }
 
     /// Like [`Self::survey`], but asks the worker's endpoints if the socket may be that of another cluster.

@@ -227,7 +227,9 @@ pub(super) fn describe(cluster: &Cluster) -> Vec<String> {
         return Vec::new();
     }
     let names = list(cluster.servers.iter().map(|server| &server.name));
-    let own = cluster.own.as_deref().unwrap_or("outside it");
+    // A member whose daemon is stopped has only its name to go by.
+    let named = cluster.servers.iter().map(|server| &server.name).find(|name| **name == cluster.host_name);
+    let own = cluster.own.as_ref().or(named).map_or("outside it", String::as_str);
     let (product, client) = (cluster.product.name(), cluster.product.command());
     let kind = if cluster.product.is_incus() { "" } else { "LXD " };
     let mut lines = vec![format!("The {kind}cluster has {names}. This host is {own}.")];

@@ -385,6 +385,14 @@ fn acme_and_an_outdated_pin_are_named() {
 }
 
 #[test]
+fn a_member_whose_daemon_is_stopped_is_not_called_outside() {
+    for (name, expected) in [("s2", "This host is s2."), ("admin", "This host is outside it.")] {
+        let lines = plan::describe(&Cluster { own: None, host_name: name.to_owned(), ..cluster(3) });
+        assert!(lines[0].ends_with(expected), "{lines:?}");
+    }
+}
+
+#[test]
 fn only_a_new_host_begins_to_share_by_itself() {
     let host = new_host("s1");
     assert!(
