@@ -153,7 +153,10 @@ impl Recovery {
         let sample = |(id, entry): (&InstanceId, &Entry)| {
             let (member, age) = (entry.member()?, |at| now.since(at));
             let has_run = entry.settings.as_ref().is_some_and(|settings| settings.is_running);
+            let may_have_failed = entry.sighting.as_ref().is_some_and(|seen| seen.may_be_cleanup)
+                && (entry.is_start_in_doubt() || self.awaited_restart(id).is_some());
             let state = match self.activity(supervisor, id, (entry, member)) {
+                Activity::Running if may_have_failed => RunState::Waiting,
                 Activity::Running => RunState::Running(entry.running_since.map(age).unwrap_or_default()),
                 // This includes an instance that an evacuation has stopped.
                 _ if entry.unwanted_stop().is_some() => RunState::Interrupted(entry.seen_running_at.map(age)),

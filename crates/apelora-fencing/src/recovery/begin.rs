@@ -137,7 +137,8 @@ impl Recovery {
             let is_unwanted = settings.is_some_and(|settings| {
                 settings.autostart == Some(false) || !(restart.row.start || settings.should_run())
             });
-            if sighting.state == InstanceState::Running || (is_unwanted && sighting.problem.is_none()) {
+            // A settled restart no longer keeps others from starting what may still run on its old server.
+            if sighting.is_surely_running() || (is_unwanted && sighting.problem.is_none()) {
                 restart.row.settled = !is_partner_down;
             } else if may_resume {
                 restart.resume_at(RestartStep::Moved, Some(sighting.member.clone()));
@@ -157,10 +158,7 @@ impl Recovery {
                 && other.instance != key.instance
                 && !restart.row.moved
                 && settings.should_run()
-                && self
-                    .inventory
-                    .sighting(&other.instance)
-                    .is_some_and(|seen| seen.state != InstanceState::Running)
+                && self.inventory.sighting(&other.instance).is_some_and(|seen| !seen.is_surely_running())
         });
         down.map(|(other, _, _)| &other.instance)
     }

@@ -25,10 +25,12 @@ const LIST_PAUSE: Duration = Duration::from_secs(5);
 const QUIET_LIST_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause between two lists while a restart waits for one.
 const URGENT_LIST_PAUSE: Duration = Duration::from_millis(200);
-/// How long an instance that was down must be seen running before a stop counts as its owner's.
+/// How long an instance that was down, or whose member has booted, must be seen running before a stop is its owner's.
 ///
 /// Incus also lists one as running for seconds while its start fails. At a boot it tries three times, 5 s apart.
 const START_PROOF_TIME: Duration = Duration::from_secs(15);
+/// For how long Incus may list an instance as running while it cleans up after one failed start.
+pub(super) const CLEANUP_TIME: Duration = Duration::from_secs(3);
 /// How long after its arrival an answer may be acted on. A slow answer lasts longer, by the time it took.
 const SIGHTING_LIFETIME: Duration = Duration::from_secs(2);
 
@@ -37,6 +39,8 @@ const SIGHTING_LIFETIME: Duration = Duration::from_secs(2);
 pub(super) struct Sighting {
     pub(super) member: MemberName,
     pub(super) state: InstanceState,
+    /// Whether it has been listed as running for under [`CLEANUP_TIME`].
+    pub(super) may_be_cleanup: bool,
     /// Why the answer had no settings, and since when they have been missing.
     pub(super) problem: Option<(Arc<str>, BootTime)>,
     /// The request that this answers.
@@ -44,6 +48,21 @@ pub(super) struct Sighting {
     pub(super) requested_at: BootTime,
     /// Until when a move or a start may rely on this answer.
     pub(super) valid_until: BootTime,
+}
+
+impl Sighting {
+    pub(super) fn is_surely_running(&self) -> bool {
+        self.state == InstanceState::Running && !self.may_be_cleanup
+    }
+}
+
+/// Why an instance that has been listed as running for under [`START_PROOF_TIME`] may be failing to start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum StartDoubt {
+    /// Its member did not answer before, and may have booted.
+    WasUnseen,
+    /// It was down against its owner's will.
+    WasDown,
 }
 
 /// What is known about one instance.
@@ -55,9 +74,8 @@ pub(super) struct Entry {
     pub(super) sighting: Option<Sighting>,
     /// Why the instance does not run any more.
     stop: Option<Stop>,
-    /// Whether it was down against its owner's will, and has since been seen running for under [`START_PROOF_TIME`].
-    is_start_unproven: bool,
-    /// When it last ran.
+    start_doubt: Option<StartDoubt>,
+    /// When it last ran. After its member's absence, a run counts only once it has lasted.
     ran_at: Option<BootTime>,
     /// When the latest answer that showed it running was requested. Unlike `ran_at`, it is never a guess.
     pub(super) seen_running_at: Option<BootTime>,
@@ -82,6 +100,10 @@ impl Entry {
         self.stop.is_some_and(|stop| stop.cause == StopCause::FailedStart)
     }
 
+    pub(super) const fn is_start_in_doubt(&self) -> bool {
+        self.start_doubt.is_some()
+    }
+
     /// Whether the instance has been in `Error` for too short a time to call a person.
     pub(super) fn is_error_new(&self) -> bool {
         self.stop.zip(self.sighting.as_ref()).is_some_and(|(stop, seen)| {
@@ -98,15 +120,14 @@ impl Entry {
         });
         let Ok(settings) = &listed.settings else { return };
         if listed.state == InstanceState::Running {
-            let is_new = self.running_since.is_none_or(|since| requested_at.since(since) < START_PROOF_TIME);
-            self.is_start_unproven = is_new && (self.is_start_unproven || self.unwanted_stop().is_some());
-            (self.stop, self.ran_at) = (None, Some(requested_at));
-            return;
+            return self.follow_start(requested_at);
         }
-        if std::mem::take(&mut self.is_start_unproven) {
+        let doubt = self.start_doubt.take();
+        if doubt == Some(StartDoubt::WasDown) {
             self.stop = Some(Stop::failed_start(cx.now, ran_at));
         }
-        let was_unseen = self.sighting.as_ref().is_none_or(|seen| seen.problem.is_some());
+        let was_unseen = doubt == Some(StartDoubt::WasUnseen)
+            || self.sighting.as_ref().is_none_or(|seen| seen.problem.is_some());
         let has_stopped = listed.state == InstanceState::Error
             || self.settings.as_ref().is_some_and(|before| before.is_running);
         let stop = self.stop.or_else(|| has_stopped.then(|| Stop::new(cx.now, ran_at)));
@@ -114,6 +135,20 @@ impl Entry {
             stop.was_unseen |= was_unseen;
             stop.ran_after(ran_at).after(cx.now, (listed.state, settings), member.booted_at())
         });
+    }
+
+    /// Takes an answer that shows the instance running. It was requested at `requested_at`.
+    fn follow_start(&mut self, requested_at: BootTime) {
+        let was_unseen = self.sighting.as_ref().is_some_and(|seen| seen.problem.is_some());
+        let doubt = match self.stop.take() {
+            Some(stop) if stop.is_unwanted() => Some(StartDoubt::WasDown),
+            stop => (was_unseen || stop.is_some_and(|stop| stop.was_unseen)).then_some(StartDoubt::WasUnseen),
+        };
+        let is_new = self.running_since.is_none_or(|since| requested_at.since(since) < START_PROOF_TIME);
+        self.start_doubt = self.start_doubt.max(doubt).filter(|_| is_new);
+        if self.start_doubt != Some(StartDoubt::WasUnseen) {
+            self.ran_at = Some(requested_at);
+        }
     }
 
     /// Notes since and until when the instance was seen running.
@@ -355,9 +390,15 @@ impl Inventory {
             self.unsaved.insert(member.clone());
         }
         let valid_until = now + now.since(requested_at) + SIGHTING_LIFETIME;
-        entry.sighting = Some(Sighting { member, state, problem, ticket, requested_at, valid_until });
+        let may_be_cleanup =
+            entry.running_since.is_some_and(|since| requested_at.since(since) < CLEANUP_TIME);
+        entry.sighting =
+            Some(Sighting { member, state, may_be_cleanup, problem, ticket, requested_at, valid_until });
         // No event says that an `Error` has ended, or that a start has held.
-        if entry.is_error_new() || (entry.is_start_unproven && state == InstanceState::Running) {
+        if entry.is_error_new()
+            || may_be_cleanup
+            || (entry.is_start_in_doubt() && state == InstanceState::Running)
+        {
             self.unchanged_since = None;
         }
     }

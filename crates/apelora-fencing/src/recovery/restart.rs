@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::context::{RETRY_PAUSE, RecoveryContext};
 use super::event::{InstanceId, InstanceState, OperationResult, RecoveryReport};
-use super::inventory::Sighting;
+use super::inventory::{CLEANUP_TIME, Sighting};
 use super::row::{RecoveryRow, RestartStep, StoredRestart};
 use crate::ids::{MemberName, Ticket};
 use crate::restart_plan::StayReason;
@@ -250,7 +250,7 @@ impl Restart {
     pub(super) fn observe(
         &mut self,
         cx: &mut RecoveryContext<'_>,
-        Sighting { member, state, .. }: &Sighting,
+        Sighting { member, state, ticket, may_be_cleanup, .. }: &Sighting,
     ) {
         let is_at_old_server = *member == self.row.member;
         if is_at_old_server && self.row.moved {
@@ -274,6 +274,11 @@ impl Restart {
         }
         let is_running = *state == InstanceState::Running;
         if is_running && !is_at_old_server {
+            let has_started = self.is_reported_done && self.row.step == RestartStep::Starting;
+            if *may_be_cleanup && !has_started {
+                (self.outdated, self.locate_from) = (*ticket, cx.now + CLEANUP_TIME);
+                return;
+            }
             (self.row.target, self.row.start) = (Some(member.clone()), true);
             return self.end(cx.now, RestartStep::Done, self.success_detail(member));
         }

@@ -39,9 +39,11 @@ impl Recovery {
             else {
                 continue;
             };
-            // Whether the latest move took effect decides what a person is told.
-            if is_lost && (is_current || restart.row.moved || restart.row.tried.is_empty()) {
-                let seen_at = self.inventory.sighting(&key.instance).map(|sighting| sighting.requested_at);
+            // Whether the latest move or start took effect decides what a person is told.
+            let sighting = self.inventory.sighting(&key.instance);
+            let may_run = sighting.is_some_and(|seen| seen.may_be_cleanup && seen.member != key.member);
+            if is_lost && !may_run && (is_current || restart.row.moved || restart.row.tried.is_empty()) {
+                let seen_at = sighting.map(|sighting| sighting.requested_at);
                 restart.end_without_proof(cx.now, seen_at.unwrap_or_default());
             }
         }

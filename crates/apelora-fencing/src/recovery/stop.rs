@@ -48,7 +48,7 @@ impl Stop {
         Self { cause: StopCause::Interrupted, since: now, ran_at, cleared_at: None, was_unseen: false }
     }
 
-    /// Begins to follow an awaited instance that was listed as running only for a moment.
+    /// Begins to follow an instance that was down, and then listed as running only for a moment.
     pub(super) const fn failed_start(now: BootTime, ran_at: BootTime) -> Self {
         Self { cause: StopCause::FailedStart, ..Self::new(now, ran_at) }
     }

@@ -51,6 +51,7 @@ impl Rig {
         let sighting = Sighting {
             member: member.into(),
             state,
+            may_be_cleanup: false,
             problem: None,
             ticket: Ticket(1),
             requested_at: BootTime::default(),

@@ -11,6 +11,8 @@ use super::site::{Site, ms};
 
 /// How long a dead server's exclusive storage lock lasts, in milliseconds.
 const LOCK_TIME: u64 = 140_000;
+/// How long Incus lists an instance as running after its start has failed, in milliseconds.
+const CLEANUP_TIME: u64 = 1_500;
 
 /// One instance, and the truth about it.
 #[derive(Clone, Debug)]
@@ -34,6 +36,8 @@ pub(crate) struct Guest {
     pub(crate) refused_by: Option<usize>,
     /// A server on which its starts fail.
     pub(crate) fails_on: Option<usize>,
+    /// Until when Incus cleans up after its failed start.
+    pub(crate) cleanup_until: u64,
     /// How many more of its operations may be slow, fail or lose their answer.
     pub(crate) faults_left: u8,
 }
@@ -52,6 +56,7 @@ impl Guest {
             lock: None,
             refused_by: None,
             fails_on: None,
+            cleanup_until: 0,
             faults_left: 0,
         }
     }
@@ -233,7 +238,7 @@ impl Guests {
             OperationResult::Failed("it cannot allocate its memory".into())
         } else if guest.fails_on == Some(here) {
             // Incus cleans up after a failed start as it does after a stop.
-            guest.edit().was_running = false;
+            (guest.cleanup_until, guest.edit().was_running) = (now + CLEANUP_TIME, false);
             OperationResult::Failed("the network is missing".into())
         } else {
             guest.runs_on.push(here);
@@ -267,9 +272,9 @@ impl Guests {
     }
 
     /// Describes an instance as the cluster does.
-    pub(crate) fn listed(&mut self, g: usize, site: &Site) -> ListedInstance {
+    pub(crate) fn listed(&mut self, g: usize, site: &Site, now: u64) -> ListedInstance {
         let guest = &mut self.all[g];
-        let is_running = guest.runs_at_its_location() && !guest.is_in_error;
+        let is_running = (guest.runs_at_its_location() && !guest.is_in_error) || now < guest.cleanup_until;
         if guest.settings.is_running != is_running {
             guest.edit().is_running = is_running;
         }

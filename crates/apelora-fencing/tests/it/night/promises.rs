@@ -391,6 +391,35 @@ fn an_instance_that_fails_to_start_after_a_clean_reboot_needs_a_person_under_any
 }
 
 #[test]
+fn a_failed_start_after_a_boot_needs_a_person_even_if_it_is_first_listed_as_running() {
+    for fault in [Fault::Reboot(1_000), Fault::Shutdown { reboots: true }] {
+        // Some list falls into the clean-up.
+        for boot_duration in (15_000..21_000).step_by(500) {
+            let mut site = Watched::healthy(0);
+            site.night.site.servers[2].boot_duration = boot_duration;
+            let guest = site.night.guests.all.iter_mut().find(|guest| guest.location == 2).unwrap();
+            guest.fails_on = Some(2);
+            site.fault(fault, 2);
+            assert_eq!(site.wait(300), (Level::Down, true), "{fault:?}, boot of {boot_duration} ms");
+        }
+    }
+}
+
+#[test]
+fn a_restart_leaves_a_target_that_lists_each_failed_start_as_running() {
+    for target in [0, 1] {
+        let mut site = Watched::healthy(0);
+        let guests = site.night.guests.all.iter_mut().filter(|guest| guest.location == 2);
+        guests.for_each(|guest| guest.fails_on = Some(target));
+        site.fault(Fault::Hang, 2);
+        site.wait(400);
+        for guest in site.night.guests.all.iter().filter(|guest| guest.is_wanted) {
+            assert!(guest.runs_at_its_location(), "{} with starts that fail on {target}", guest.id);
+        }
+    }
+}
+
+#[test]
 fn a_repaired_server_needs_nobody_from_the_moment_it_is_switched_on() {
     for seed in 0..10 {
         let mut site = Watched::healthy(seed);

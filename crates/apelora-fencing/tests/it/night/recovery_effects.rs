@@ -135,11 +135,11 @@ impl Night {
                     after = self.rng.range(3_000..SLOWEST_LIST);
                 }
                 let instances =
-                    (0..self.guests.all.len()).map(|g| self.guests.listed(g, &self.site)).collect();
+                    (0..self.guests.all.len()).map(|g| self.guests.listed(g, &self.site, self.now)).collect();
                 RecoveryEvent::Listed(ticket, readable.map(|()| Listing { instances, unnamed: Vec::new() }))
             }
             RecoveryEffect::Locate(key) => {
-                let listed = self.guests.listed(self.guests.index(&key.instance), &self.site);
+                let listed = self.guests.listed(self.guests.index(&key.instance), &self.site, self.now);
                 let found =
                     listed.settings.is_ok().then_some(Some(listed)).ok_or_else(|| "no answer".to_owned());
                 RecoveryEvent::Located(key, readable.and(found))

@@ -192,7 +192,7 @@ async fn an_instance_of_higher_priority_that_hangs_only_delays_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_instance_that_is_listed_as_running_while_its_start_fails_is_named() {
+async fn an_instance_that_is_listed_as_running_while_its_start_fails_goes_to_another_member() {
     let lab = RecoveryHarness::new(&[container("odd")]).await;
     lab.make_emptiest("s2");
     lab.cluster.fail_starts("s2", None, "Failed to run: forkstart: exit status 1").unwrap();
@@ -205,9 +205,7 @@ async fn an_instance_that_is_listed_as_running_while_its_start_fails_is_named() 
     wait_secs(1).await;
     lab.cluster.set_instance_config("default", "odd", "volatile.last_state.power", "STOPPED").unwrap();
     set_fault(&lab, None);
-    wait_secs(60).await;
-    let status = lab.instance_status("s2", "default", "odd");
-    assert!(status.needs_person && status.sentence.contains("has failed to start"), "{status:?}");
+    assert_ne!(lab.wait_running(60, "odd").await, "s2");
 }
 
 #[tokio::test(start_paused = true)]
