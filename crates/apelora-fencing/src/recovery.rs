@@ -157,6 +157,9 @@ impl Recovery {
             RecoveryEvent::Saved(key, is_stored) => self.on_saved(cx, &key, is_stored),
             RecoveryEvent::InventorySaved(is_stored) => self.inventory.on_saved(is_stored),
             RecoveryEvent::OperationEnded(key, result) => {
+                if matches!(result, OperationResult::Failed(_)) {
+                    self.inventory.forget_run(&key.instance);
+                }
                 if let Some(restart) = self.restarts.get_mut(&key) {
                     restart.on_operation_ended(cx, result);
                 }

@@ -137,7 +137,7 @@ impl Recovery {
             let is_unwanted = settings.is_some_and(|settings| {
                 settings.autostart == Some(false) || !(restart.row.start || settings.should_run())
             });
-            // A settled restart no longer keeps others from starting what may still run on its old server.
+            // A failed start must not settle it: later restarts would no longer check its old server for a copy.
             if sighting.is_surely_running() || (is_unwanted && sighting.problem.is_none()) {
                 restart.row.settled = !is_partner_down;
             } else if may_resume {

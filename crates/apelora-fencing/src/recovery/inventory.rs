@@ -25,7 +25,7 @@ const LIST_PAUSE: Duration = Duration::from_secs(5);
 const QUIET_LIST_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause between two lists while a restart waits for one.
 const URGENT_LIST_PAUSE: Duration = Duration::from_millis(200);
-/// How long an instance that was down, or whose member has booted, must be seen running before a stop is its owner's.
+/// How long an instance that was down or out of sight must be seen running before a stop is its owner's.
 ///
 /// Incus also lists one as running for seconds while its start fails. At a boot it tries three times, 5 s apart.
 const START_PROOF_TIME: Duration = Duration::from_secs(15);
@@ -59,7 +59,7 @@ impl Sighting {
 /// Why an instance that has been listed as running for under [`START_PROOF_TIME`] may be failing to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum StartDoubt {
-    /// Its member did not answer before, and may have booted.
+    /// It was out of sight, so its member may have booted.
     WasUnseen,
     /// It was down against its owner's will.
     WasDown,
@@ -139,7 +139,9 @@ impl Entry {
 
     /// Takes an answer that shows the instance running. It was requested at `requested_at`.
     fn follow_start(&mut self, requested_at: BootTime) {
-        let was_unseen = self.sighting.as_ref().is_some_and(|seen| seen.problem.is_some());
+        // Settings without a sighting come from an earlier leader.
+        let was_unseen =
+            self.sighting.as_ref().map_or_else(|| self.settings.is_some(), |seen| seen.problem.is_some());
         let doubt = match self.stop.take() {
             Some(stop) if stop.is_unwanted() => Some(StartDoubt::WasDown),
             stop => (was_unseen || stop.is_some_and(|stop| stop.was_unseen)).then_some(StartDoubt::WasUnseen),
@@ -261,6 +263,13 @@ impl Inventory {
             Notification::Subscribed => self.is_subscribed = true,
             Notification::Unsubscribed => self.is_subscribed = false,
             Notification::Changed => {}
+        }
+    }
+
+    /// Stops counting the time for which the instance was listed as running, because a start has failed in it.
+    pub(super) fn forget_run(&mut self, id: &InstanceId) {
+        if let Some(entry) = self.entries.get_mut(id) {
+            entry.running_since = None;
         }
     }
 

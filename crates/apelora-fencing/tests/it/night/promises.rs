@@ -406,6 +406,25 @@ fn a_failed_start_after_a_boot_needs_a_person_even_if_it_is_first_listed_as_runn
 }
 
 #[test]
+fn a_new_leader_whose_first_list_shows_a_failing_start_as_running_calls_a_person() {
+    let mut site = Watched::healthy(0);
+    site.night.site.servers[2].boot_duration = 20_000;
+    let g = site.night.guests.all.iter().position(|guest| guest.location == 2).unwrap();
+    site.night.guests.all[g].fails_on = Some(2);
+    site.fault(Fault::NoWorker(60_000), 0);
+    site.fault(Fault::Reboot(1_000), 2);
+    site.play_until(site.night.now + 50_000, true);
+    let guest = &mut site.night.guests.all[g];
+    (guest.cleanup_until, guest.edit().is_running) = (u64::MAX, false);
+    // The simulation sets this when it lists the instance.
+    while !site.night.guests.all[g].settings.is_running {
+        site.play_until(site.night.now + 100, true);
+    }
+    site.night.guests.all[g].cleanup_until = 0;
+    assert_eq!(site.wait(300), (Level::Down, true));
+}
+
+#[test]
 fn a_restart_leaves_a_target_that_lists_each_failed_start_as_running() {
     for target in [0, 1] {
         let mut site = Watched::healthy(0);
