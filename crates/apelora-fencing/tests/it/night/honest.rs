@@ -80,6 +80,11 @@ fn nights_of_the_suite() {
 }
 
 #[test]
+fn the_record_of_a_very_slow_bmc_is_closed_too() {
+    assert_eq!(night(prepare, 4_334, false).invariants.violations, [""; 0]);
+}
+
+#[test]
 #[ignore = "200,000 nights, or APELORA_NIGHTS of them from the seed APELORA_NIGHT: on demand"]
 fn nights_of_a_lifetime() {
     run(chosen_seeds(0, 200_000));

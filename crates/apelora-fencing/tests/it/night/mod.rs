@@ -122,7 +122,13 @@ fn night(generator: Generator, seed: u64, verbose: bool) -> Night {
         && night.has_stale_record(quiet_since)
         && has_led_since(&night, quiet_since)
     {
-        night.invariants.check("CLOSED", false, || "a record stayed open under a leader".to_owned());
+        // A reading takes two answers of the BMC. One reading may be under way, and a proof needs two more.
+        let end = night.now + 6 * night.site.servers.iter().map(|server| server.bmc_delay).max().unwrap_or(0);
+        while let Some(action) = night.step(end) {
+            perform(&mut night, action);
+        }
+        let is_closed = !night.has_stale_record(quiet_since);
+        night.invariants.check("CLOSED", is_closed, || "a record stayed open under a leader".to_owned());
     }
     check_instances_at_end(&mut night);
     night
