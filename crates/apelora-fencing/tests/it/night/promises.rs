@@ -282,13 +282,6 @@ impl Watched {
             () if now < self.event_at + TIME_TO_NOTICE => {
                 Some("PROTECTED limit: another fault began in the last minute")
             }
-            () if !site.capabilities.reports_heartbeats
-                && site.servers.iter().any(|other| other.name != server.name && other.off_at.is_some()) =>
-            {
-                Some(
-                    "PROTECTED limit: the cluster tells no heartbeats, and another server is about to go off",
-                )
-            }
             () => None,
         }
     }
