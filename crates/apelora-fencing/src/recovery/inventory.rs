@@ -137,7 +137,7 @@ impl Entry {
         });
     }
 
-    /// Takes an answer that shows the instance running. It was requested at `requested_at`.
+    /// Ends the stop of an instance that is listed as running, and decides whether its start may still fail.
     fn follow_start(&mut self, requested_at: BootTime) {
         // Settings without a sighting come from an earlier leader.
         let was_unseen =
@@ -266,7 +266,7 @@ impl Inventory {
         }
     }
 
-    /// Stops counting the time for which the instance was listed as running, because a start has failed in it.
+    /// Forgets since when the instance has been listed as running, because its start has failed.
     pub(super) fn forget_run(&mut self, id: &InstanceId) {
         if let Some(entry) = self.entries.get_mut(id) {
             entry.running_since = None;
