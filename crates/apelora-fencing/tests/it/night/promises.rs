@@ -258,6 +258,9 @@ impl Watched {
         let checked_at = self.night.invariants.testimonies.get(&n).and_then(|it| it.read_at);
         let has_bmc_fault = now < server.bmc_away_until.max(server.wrong_password_until)
             && checked_at <= Some(server.bmc_failed_at);
+        // A fault that no script causes: a slow BMC switches off a server that has come back meanwhile.
+        let has_just_gone_dark =
+            site.servers.iter().any(|other| !other.powered && now < other.heartbeat + TIME_TO_NOTICE);
         match () {
             () if !is_cut_off && site.controlled_server(n) != n && !site.capabilities.reports_hardware => {
                 Some("PROTECTED limit: exchanged entries, and members that do not tell their hardware")
@@ -279,7 +282,7 @@ impl Watched {
             () if !is_cut_off && has_bmc_fault => {
                 Some("PROTECTED limit: the BMC failed after its latest check")
             }
-            () if now < self.event_at + TIME_TO_NOTICE => {
+            () if now < self.event_at + TIME_TO_NOTICE || has_just_gone_dark => {
                 Some("PROTECTED limit: another fault began in the last minute")
             }
             () => None,
