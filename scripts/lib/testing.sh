@@ -71,15 +71,30 @@ install_python() {
   wanted=$(cat "$2" "$3")
   [[ $wanted != "$(cat "$venv/wanted.txt" 2>/dev/null)" ]] || return 0
   say "installing the packages of $2"
-  rm -rf "$venv"
-  if ! python3 -m venv "$venv" >/dev/null 2>&1; then
-    # The interpreter is there without its ensurepip: Debian keeps it in a package of its own.
-    rm -rf "$venv"
-    install_program no-such-program python3-venv
-    /usr/bin/python3 -m venv "$venv"
-  fi
-  "$venv/bin/pip" install --quiet --disable-pip-version-check -r "$2" -c "$3"
+  make_venv "$venv"
+  uv_install --python "$venv/bin/python" -r "$2" -c "$3"
   printf '%s\n' "$wanted" >"$venv/wanted.txt"
+}
+
+make_venv() {
+  rm -rf "$1"
+  python3 -m venv "$1" >/dev/null 2>&1 && return
+  # The interpreter is there without its ensurepip: Debian keeps it in a package of its own.
+  rm -rf "$1"
+  install_program no-such-program python3-venv
+  /usr/bin/python3 -m venv "$1"
+}
+
+# uv_install ARGUMENT...: `uv pip install`. pip would take a minute for each environment of OpenStack.
+uv_install() {
+  local venv=$WORK/venv-uv index
+  if [[ ! -x $venv/bin/uv ]]; then
+    make_venv "$venv"
+    "$venv/bin/pip" install --quiet --disable-pip-version-check uv==0.14.0
+  fi
+  # uv does not read pip's settings.
+  index=${PIP_INDEX_URL:-$("$venv/bin/pip" config get global.index-url 2>/dev/null || true)}
+  "$venv/bin/uv" pip install --quiet --system-certs ${index:+--default-index "$index"} "$@"
 }
 
 # need_ironic_plugin: the plugin's wheel for PYTHON, in a folder of this suite, because several suites share the interpreter.
