@@ -82,11 +82,11 @@ choose_forms() {
 declare -A RUNNING=() BEGAN=()
 DONE=0
 
-# run_suites NAME...: starts them in this order. A `ci` form runs alone, and so does a suite that suites.txt marks.
+# run_suites NAME...: starts them in this order.
 run_suites() {
   local name told=$SECONDS
   for name in "$@"; do
-    if [[ ${FORMS[$name]} = ci ]] || grep -qxE "$name( ${FORMS[$name]})? alone" scripts/lib/suites.txt; then
+    if grep -qxE "$name( ${FORMS[$name]})? alone" scripts/lib/suites.txt; then
       wait_until_fewer_than 1
       start_suite "$name"
       wait_until_fewer_than 1
@@ -114,6 +114,7 @@ start_suite() {
   local name=$1 files
   mapfile -t files < <(printf '%s' "${FILES[$name]:-}")
   [[ $LEVEL != quick ]] || ! defines "$name" needs || { result_of "$name" skipped "suite $name" "--quick given" && return; }
+  ! is_too_late_for "$name" || { result_of "$name" skipped "suite $name" "$NO_TIME" && return; }
   # Both are read before the suite has written anything.
   : >"$WORK/results/$name"
   : >"$WORK/log/$name"
@@ -128,6 +129,13 @@ start_suite() {
 }
 # Shows what a suite prints while it runs, if it is the only one.
 FOLLOWER=''
+
+NO_TIME="too little time was left; run it with scripts/test SUITE"
+
+# .ci/run sets APELORA_TEST_LATEST_START, in seconds since 1970.
+is_too_late_for() {
+  [[ $EPOCHSECONDS -gt ${APELORA_TEST_LATEST_START:-$EPOCHSECONDS} ]] && grep -qx "$1 if time" scripts/lib/suites.txt
+}
 
 result_of() { printf '%s\t%s\t%s\t\n' "$2" "$3" "$4" >>"$WORK/results/$1"; }
 
@@ -199,7 +207,7 @@ every_ignored_test_ran() {
 # may_skip REASON: whether a test may be skipped for this reason. Any other skipped test counts as failed.
 may_skip() {
   case $1 in
-    "--quick given" | "real hardware not given" | "$NO_PUBLISHED_ANSWERS" | "$NO_NTFY" | "$NO_MYSQL") return 0 ;;
+    "--quick given" | "real hardware not given" | "$NO_PUBLISHED_ANSWERS" | "$NO_NTFY" | "$NO_MYSQL" | "$NO_TIME") return 0 ;;
     "no right to make network namespaces or loop devices") [[ $LEVEL != ci ]] ;;
     *) return 1 ;;
   esac

@@ -3,7 +3,7 @@
 # hand, by scripts/lib/run-suite. It defines
 #
 #   run      the short form: `scripts/test --ci` runs it, and so does plain `scripts/test` if suites.txt marks it "basic"
-#   ci       what `scripts/test --ci` runs in its place, while no other suite runs
+#   ci       what `scripts/test --ci` runs in its place
 #   long     what `scripts/test --full` runs in place of both; a suite may have that alone
 #   run_files FILE-OR-FOLDER...   plays files of the caller's choice
 #   needs    installs what cargo does not bring; a suite that has it is left out with --quick
