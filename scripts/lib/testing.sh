@@ -94,7 +94,8 @@ uv_install() {
   fi
   # uv does not read pip's settings.
   index=${PIP_INDEX_URL:-$("$venv/bin/pip" config get global.index-url 2>/dev/null || true)}
-  "$venv/bin/uv" pip install --quiet --system-certs ${index:+--default-index "$index"} "$@"
+  # With PYTHONDONTWRITEBYTECODE, each start of a program would compile its libraries again.
+  "$venv/bin/uv" pip install --quiet --system-certs --compile-bytecode ${index:+--default-index "$index"} "$@"
 }
 
 # need_ironic_plugin: the plugin's wheel for PYTHON, in a folder of this suite, because several suites share the interpreter.
