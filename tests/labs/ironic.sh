@@ -119,7 +119,8 @@ start() {
   for _ in $(seq 1 480); do
     # Its API answers before its conductor knows the drivers.
     if grep -q 'Successfully started conductor' "$dir/ironic.log" && answers; then return 0; fi
-    if ! running >/dev/null || grep -q 'Successfully stopped conductor' "$dir/ironic.log"; then
+    # Not `running`: until the child has called exec, its command line is this script's.
+    if ! kill -0 $! 2>/dev/null || grep -q 'Successfully stopped conductor' "$dir/ironic.log"; then
       grep ERROR "$dir/ironic.log" >&2 || tail -n 20 "$dir/serve.log" >&2
       die "Ironic ended; see above and $dir/ironic.log"
     fi

@@ -101,7 +101,8 @@ start() {
       touch "$dir/set-up"
       return 0
     fi
-    running >/dev/null || { tail -n 20 "$dir/log/serve.log" >&2; die "Keystone ended; see above"; }
+    # Not `running`: until the child has called exec, its command line is this script's.
+    kill -0 $! 2>/dev/null || { tail -n 20 "$dir/log/serve.log" >&2; die "Keystone ended; see above"; }
     sleep 0.25
   done
   die "Keystone does not answer at $url; see $dir/log"
