@@ -95,7 +95,7 @@ start() {
   write_configuration
   set_up
   serve
-  for _ in $(seq 1 120); do
+  for _ in $(seq 1 480); do
     if answers; then
       [[ -e $dir/set-up ]] || "$python" "$here/keystone_personas.py" "$url" "$dir/personas.json"
       touch "$dir/set-up"
