@@ -107,8 +107,7 @@ class Site:
         self.leader_port, self.standby_port, self.port = worker_port(self.demo), free_port(), free_port()
         eventually(lambda: "\napelora_supervisor_leader 1" in scrape(self.leader_port), PATIENCE, "a leader")
         # No BMC is checked yet, so this copy says that the cluster is at risk.
-        eventually(lambda: "\napelora_cluster_members 4" in scrape(self.demo.port), PATIENCE, "the first report")
-        outdated = scrape(self.demo.port)
+        outdated = eventually(self.reported_metrics, PATIENCE, "the first report")
         assert "\napelora_cluster_verdict 1" in outdated, outdated
         frozen_port = stack.enter_context(frozen_server(outdated))
 
@@ -139,6 +138,11 @@ class Site:
         self.began = int(time.time())
         stack.enter_context(running(command, work / "prometheus.log"))
         eventually(self.is_ready, PATIENCE, f"Prometheus, see {work}/prometheus.log")
+
+    def reported_metrics(self) -> str:
+        """The demo's metrics, or nothing before the worker's first report."""
+        metrics = scrape(self.demo.port)
+        return metrics if "\napelora_cluster_members 4" in metrics else ""
 
     def is_ready(self) -> bool:
         with contextlib.closing(Api(self.port)) as api, contextlib.suppress(OSError):
@@ -274,7 +278,10 @@ def before_the_failure(site: Site) -> None:
             "Network lease valves": {"s1": "Open", "s2": "Open", "s3": "Open", "s4": "Released"},
         }
     )
-    equal(list(site.latest("Scrapes").values()), ["Answers"] * 5, "three servers and two workers")
+    # On a busy machine, one scrape can take longer than its second.
+    eventually(
+        lambda: list(site.latest("Scrapes").values()) == ["Answers"] * 5, PATIENCE, "three servers and two workers"
+    )
 
 
 def holds_count_once(site: Site) -> None:
