@@ -278,10 +278,7 @@ def before_the_failure(site: Site) -> None:
             "Network lease valves": {"s1": "Open", "s2": "Open", "s3": "Open", "s4": "Released"},
         }
     )
-    # On a busy machine, one scrape can take longer than its second.
-    eventually(
-        lambda: list(site.latest("Scrapes").values()) == ["Answers"] * 5, PATIENCE, "three servers and two workers"
-    )
+    equal(list(site.latest("Scrapes").values()), ["Answers"] * 5, "three servers and two workers")
 
 
 def holds_count_once(site: Site) -> None:
