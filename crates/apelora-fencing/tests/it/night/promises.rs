@@ -258,9 +258,11 @@ impl Watched {
         let checked_at = self.night.invariants.testimonies.get(&n).and_then(|it| it.read_at);
         let has_bmc_fault = now < server.bmc_away_until.max(server.wrong_password_until)
             && checked_at <= Some(server.bmc_failed_at);
-        // A fault that no script causes: a slow BMC switches off a server that has come back meanwhile.
-        let has_just_gone_dark =
-            site.servers.iter().any(|other| !other.powered && now < other.heartbeat + TIME_TO_NOTICE);
+        // Another server is off, and sent a heartbeat in the last minute. `event_at` misses this if a slow BMC
+        // switched it off.
+        let has_just_gone_dark = site.servers.iter().any(|other| {
+            other.name != server.name && !other.powered && now < other.heartbeat + TIME_TO_NOTICE
+        });
         match () {
             () if !is_cut_off && site.controlled_server(n) != n && !site.capabilities.reports_hardware => {
                 Some("PROTECTED limit: exchanged entries, and members that do not tell their hardware")
