@@ -106,9 +106,8 @@ class Site:
         url = f"sqlite://{database}"
         self.leader_port, self.standby_port, self.port = worker_port(self.demo), free_port(), free_port()
         eventually(lambda: "\napelora_supervisor_leader 1" in scrape(self.leader_port), PATIENCE, "a leader")
-        # No BMC is checked yet, so this copy says that the cluster is at risk.
-        outdated = eventually(self.reported_metrics, PATIENCE, "the first report")
-        assert "\napelora_cluster_verdict 1" in outdated, outdated
+        # The verdict is down until the leader's first report, and then at risk until the BMCs are checked.
+        outdated = eventually(self.metrics_at_risk, PATIENCE, "the verdict at risk")
         frozen_port = stack.enter_context(frozen_server(outdated))
 
         self.server = stack.enter_context(Server(work, url))
@@ -139,10 +138,10 @@ class Site:
         stack.enter_context(running(command, work / "prometheus.log"))
         eventually(self.is_ready, PATIENCE, f"Prometheus, see {work}/prometheus.log")
 
-    def reported_metrics(self) -> str:
-        """The demo's metrics, or nothing before the worker's first report."""
+    def metrics_at_risk(self) -> str:
+        """The demo's metrics if its verdict is at risk, and otherwise nothing."""
         metrics = scrape(self.demo.port)
-        return metrics if "\napelora_cluster_members 4" in metrics else ""
+        return metrics if "\napelora_cluster_verdict 1" in metrics else ""
 
     def is_ready(self) -> bool:
         with contextlib.closing(Api(self.port)) as api, contextlib.suppress(OSError):
