@@ -10,7 +10,7 @@ from typing import Any
 from harness import equal, eventually
 from protect_lab import RECEIVER, Answers, Host, Lab
 from protect_network import login
-from protect_setup import ADMIN, ADMIN_PASSWORD, SETUP, add_bmc, install, is_protected, verdict, wait
+from protect_setup import ADMIN, ADMIN_PASSWORD, SETUP, add_bmc, install, verdict, wait
 
 TOKEN = r"apl_[A-Za-z0-9_-]+"
 # A change is promised to arrive within 10 s. The rest is for a loaded machine.
@@ -140,10 +140,14 @@ def one_change(host: Host) -> Iterator[Job]:
 
 def all_are_protected(lab: Lab) -> None:
     count = len(lab.members)
+
+    def says_so(host: Host) -> bool:
+        # One answer must show both: when the leader loads a changed BMC entry, the verdict changes until its check.
+        status = host.attempt("apelora status")
+        return status.returncode == 0 and f"{count} of {count}" in status.stdout
+
     for host in lab.members:
-        wait(lambda host=host: is_protected(host), f"{host.name} calls all servers protected")
-        shown = host.attempt("apelora status").stdout
-        assert f"{count} of {count}" in shown, shown
+        wait(lambda host=host: says_so(host), f"{host.name} calls all {count} servers protected")
 
 
 def database_has(lab: Lab, hosts: list[Host]) -> None:
