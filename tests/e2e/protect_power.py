@@ -83,6 +83,9 @@ class Server:
         while canary.poll() is None:
             if self.is_removed.wait(0.02):
                 return
+            # systemd's shutdown stops all processes for a moment. nsenter then stops itself, and the host cannot end
+            # until nsenter goes on and collects its child.
+            canary.send_signal(signal.SIGCONT)
             if start.exists():
                 start.unlink()
                 self.cluster.script("start-daemon", self.name)
