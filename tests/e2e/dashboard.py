@@ -108,6 +108,7 @@ class Site:
         eventually(lambda: "\napelora_supervisor_leader 1" in scrape(self.leader_port), PATIENCE, "a leader")
         # The verdict is down until the leader's first report, and then at risk until the BMCs are checked.
         outdated = eventually(self.metrics_at_risk, PATIENCE, "the verdict at risk")
+        assert "\napelora_cluster_members 4" in outdated, outdated
         frozen_port = stack.enter_context(frozen_server(outdated))
 
         self.server = stack.enter_context(Server(work, url))

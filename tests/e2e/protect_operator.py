@@ -142,7 +142,7 @@ def all_are_protected(lab: Lab) -> None:
     count = len(lab.members)
 
     def says_so(host: Host) -> bool:
-        # One answer must show both: when the leader loads a changed BMC entry, the verdict changes until its check.
+        # One answer must show both: a server loses its protection for a moment when its BMC entry changes.
         status = host.attempt("apelora status")
         return status.returncode == 0 and f"{count} of {count}" in status.stdout
 
