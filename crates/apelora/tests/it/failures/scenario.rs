@@ -93,7 +93,7 @@ pub(super) async fn reach_step_as_leader(
     step: Step,
 ) -> Result<Option<DatabaseLock>, StepMissed> {
     tokio::select! {
-        step_lock = reach_step(fixture, step) => Ok(step_lock),
+        reached = reach_step(fixture, step) => reached,
         _ = fixture.workers[0].wait_for_log("This worker no longer leads") => Err(StepMissed),
     }
 }
@@ -161,13 +161,13 @@ async fn run_once(engine: Engine, fault: Fault, step: Step, bmc: BmcKind) -> Res
 
 /// Waits until the power-off reaches `step`. If a database lock is needed to pause the worker at that step,
 /// returns the lock.
-async fn reach_step(fixture: &Fixture, step: Step) -> Option<DatabaseLock> {
+async fn reach_step(fixture: &Fixture, step: Step) -> Result<Option<DatabaseLock>, StepMissed> {
     let leader = &fixture.workers[0];
     leader.wait_for_log("s3: silent for").await;
     match step {
         Step::Grace => {
             sleep(Duration::from_secs(7)).await;
-            return None;
+            return Ok(None);
         }
         Step::Intent => drop(leader.wait_for_log("the decision to switch s3 off is stored").await),
         Step::Open | Step::Permit => {
@@ -186,7 +186,12 @@ async fn reach_step(fixture: &Fixture, step: Step) -> Option<DatabaseLock> {
                 // The request follows the permit at once, so the network to the BMC has to lose it.
                 bmc.set_fault(Some(&BmcFault::Unreachable));
                 fixture.set_api_fault(None);
-                leader.wait_for_log("The power-off of s3 is permitted").await;
+                tokio::select! {
+                    biased;
+                    _ = leader.wait_for_log("The power-off of s3 is permitted") => {}
+                    // On an overloaded machine, the pause may have been one within the opening of the session.
+                    _ = leader.wait_for_log("ended: refused. The BMC could not be reached") => return Err(StepMissed),
+                }
             }
         }
         Step::Sent => drop(leader.wait_for_log("s3's BMC accepted the power-off").await),
@@ -195,11 +200,11 @@ async fn reach_step(fixture: &Fixture, step: Step) -> Option<DatabaseLock> {
             leader.wait_for_log("s3's BMC reads Off").await;
             let step_lock = fixture.database.lock_open_record().await;
             sleep(Duration::from_millis(3_500)).await;
-            return Some(step_lock);
+            return Ok(Some(step_lock));
         }
         Step::Recovery => drop(leader.wait_for_log("s3 is proven off by its power").await),
     }
-    None
+    Ok(None)
 }
 
 /// Checks the database and the BMC to verify that the power-off is at `step`.
