@@ -367,6 +367,17 @@ impl Watched {
         perform(&mut self.night, Action::Script(ScriptEvent::Fault(fault, server)));
     }
 
+    /// Lets the clean-up after a failed start of guest `g` last until a list has shown it.
+    fn list_a_failed_start_as_running(&mut self, g: usize) {
+        let guest = &mut self.night.guests.all[g];
+        (guest.cleanup_until, guest.edit().is_running) = (u64::MAX, false);
+        // The simulation sets this when it lists the instance.
+        while !self.night.guests.all[g].settings.is_running {
+            self.play_until(self.night.now + 100, true);
+        }
+        self.night.guests.all[g].cleanup_until = 0;
+    }
+
     /// Lets time pass. Returns the level, and whether a person is needed.
     fn wait(&mut self, seconds: u64) -> (Level, bool) {
         self.play_until(self.night.now + seconds * 1_000, true);
@@ -411,6 +422,19 @@ fn a_failed_start_after_a_boot_needs_a_person_even_if_it_is_first_listed_as_runn
 }
 
 #[test]
+fn an_instance_that_is_down_still_needs_a_person_after_another_start_has_failed() {
+    let mut site = Watched::healthy(0);
+    site.night.site.servers[2].boot_duration = 20_000;
+    let g = site.night.guests.all.iter().position(|guest| guest.location == 2).unwrap();
+    site.night.guests.all[g].fails_on = Some(2);
+    site.fault(Fault::Reboot(1_000), 2);
+    assert_eq!(site.wait(300), (Level::Down, true));
+
+    site.list_a_failed_start_as_running(g);
+    assert_eq!(site.wait(300), (Level::Down, true));
+}
+
+#[test]
 fn a_new_leader_whose_first_list_shows_a_failing_start_as_running_calls_a_person() {
     let mut site = Watched::healthy(0);
     site.night.site.servers[2].boot_duration = 20_000;
@@ -419,13 +443,7 @@ fn a_new_leader_whose_first_list_shows_a_failing_start_as_running_calls_a_person
     site.fault(Fault::NoWorker(60_000), 0);
     site.fault(Fault::Reboot(1_000), 2);
     site.play_until(site.night.now + 50_000, true);
-    let guest = &mut site.night.guests.all[g];
-    (guest.cleanup_until, guest.edit().is_running) = (u64::MAX, false);
-    // The simulation sets this when it lists the instance.
-    while !site.night.guests.all[g].settings.is_running {
-        site.play_until(site.night.now + 100, true);
-    }
-    site.night.guests.all[g].cleanup_until = 0;
+    site.list_a_failed_start_as_running(g);
     assert_eq!(site.wait(300), (Level::Down, true));
 }
 
