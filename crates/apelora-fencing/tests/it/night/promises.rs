@@ -367,7 +367,7 @@ impl Watched {
         perform(&mut self.night, Action::Script(ScriptEvent::Fault(fault, server)));
     }
 
-    /// Lets the clean-up after a failed start of guest `g` last until a list has shown it.
+    /// Makes guest `g` show as running in one list, as it does just after a failed start.
     fn list_a_failed_start_as_running(&mut self, g: usize) {
         let guest = &mut self.night.guests.all[g];
         (guest.cleanup_until, guest.edit().is_running) = (u64::MAX, false);

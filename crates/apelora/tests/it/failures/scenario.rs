@@ -189,7 +189,7 @@ async fn reach_step(fixture: &Fixture, step: Step) -> Result<Option<DatabaseLock
                 tokio::select! {
                     biased;
                     _ = leader.wait_for_log("The power-off of s3 is permitted") => {}
-                    // On an overloaded machine, the pause may have been one within the opening of the session.
+                    // Under load, the requests can pause before the session is open.
                     _ = leader.wait_for_log("ended: refused. The BMC could not be reached") => return Err(StepMissed),
                 }
             }
