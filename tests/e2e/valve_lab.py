@@ -143,7 +143,17 @@ class Member:
             return subprocess.Popen([*self.enter, "sh", "-c", script], stdout=log, stderr=log)
 
     def start_holder(self) -> None:
+        """Returns when it is ready, as its unit does. An agent that removes a valve kills a holder that is silent."""
         self.holder = self.spawn("lease valve; lease valve-ended")
+        eventually(self.holder_answers, 30, f"the holder of {self.netns} answers")
+
+    def holder_answers(self) -> bool:
+        with socket.socket(socket.AF_UNIX) as stream, contextlib.suppress(OSError):
+            stream.settimeout(5)
+            stream.connect(str(self.root / "run/apelora-lease/valve.sock"))
+            stream.sendall(b'"check"\n')
+            return bool(stream.recv(1))
+        return False
 
     def start_agent(self, prefix: str = "") -> None:
         self.agent = self.spawn(f"exec {prefix} lease agent --no-systemd")
