@@ -36,6 +36,8 @@ pub(crate) struct Guest {
     pub(crate) refused_by: Option<usize>,
     /// A server on which its starts fail.
     pub(crate) fails_on: Option<usize>,
+    /// Whether it is listed as running from the request of such a start until the failure.
+    pub(crate) fails_late: bool,
     /// Until when Incus cleans up after its failed start.
     pub(crate) cleanup_until: u64,
     /// How many more of its operations may be slow, fail or lose their answer.
@@ -56,6 +58,7 @@ impl Guest {
             lock: None,
             refused_by: None,
             fails_on: None,
+            fails_late: false,
             cleanup_until: 0,
             faults_left: 0,
         }

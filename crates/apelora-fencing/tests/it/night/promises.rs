@@ -372,7 +372,9 @@ impl Watched {
         let guest = &mut self.night.guests.all[g];
         (guest.cleanup_until, guest.edit().is_running) = (u64::MAX, false);
         // The simulation sets this when it lists the instance.
+        let deadline = self.night.now + 300_000;
         while !self.night.guests.all[g].settings.is_running {
+            assert!(self.night.now < deadline, "no worker lists the instances");
             self.play_until(self.night.now + 100, true);
         }
         self.night.guests.all[g].cleanup_until = 0;
@@ -455,6 +457,21 @@ fn a_restart_leaves_a_target_that_lists_each_failed_start_as_running() {
         guests.for_each(|guest| guest.fails_on = Some(target));
         site.fault(Fault::Hang, 2);
         site.wait(400);
+        for guest in site.night.guests.all.iter().filter(|guest| guest.is_wanted) {
+            assert!(guest.runs_at_its_location(), "{} with starts that fail on {target}", guest.id);
+        }
+    }
+}
+
+#[test]
+fn a_restart_leaves_a_target_that_lists_a_start_as_running_for_seconds_before_it_fails() {
+    for target in [0, 1] {
+        let mut site = Watched::healthy(0);
+        site.night.delays.operation = 10_000..12_000;
+        let guests = site.night.guests.all.iter_mut().filter(|guest| guest.location == 2);
+        guests.for_each(|guest| (guest.fails_on, guest.fails_late) = (Some(target), true));
+        site.fault(Fault::Hang, 2);
+        site.wait(600);
         for guest in site.night.guests.all.iter().filter(|guest| guest.is_wanted) {
             assert!(guest.runs_at_its_location(), "{} with starts that fail on {target}", guest.id);
         }

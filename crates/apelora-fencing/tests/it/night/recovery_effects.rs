@@ -277,6 +277,10 @@ impl Night {
                 }
             }
         }
+        let guest = &mut self.guests.all[g];
+        if target.is_none() && guest.fails_late && guest.fails_on == Some(from) {
+            guest.cleanup_until = self.now + takes;
+        }
         let executor = self.site.is_connected(from).then(|| (from, self.site.servers[from].on_at));
         let was_wanted = self.guests.all[g].is_wanted;
         // Incus moves an instance from an Offline member in its database first, and is slow only afterwards.
