@@ -15,7 +15,7 @@ COPY . .
 # rustup installs the compiler that rust-toolchain.toml names.
 RUN if [ -n "$PROGRAM" ]; then cp "$PROGRAM" /apelora; else \
         apt-get update && apt-get install --yes --no-install-recommends ca-certificates gcc libc6-dev rustup \
-        && cargo build --locked --package apelora --no-default-features --profile dist \
+        && cargo build --locked --bin apelora --no-default-features --profile dist \
         && strip -o /apelora target/dist/apelora && rm -r target; \
     fi
 

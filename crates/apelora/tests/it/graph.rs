@@ -6,8 +6,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// Maps each workspace crate to its direct dependencies within the workspace.
-fn direct_dependencies() -> BTreeMap<String, BTreeSet<String>> {
+fn packages() -> Vec<Value> {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--format-version", "1", "--no-deps", "--offline", "--manifest-path"])
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml"))
@@ -15,8 +14,13 @@ fn direct_dependencies() -> BTreeMap<String, BTreeSet<String>> {
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let metadata: Value = serde_json::from_slice(&output.stdout).unwrap();
+    metadata["packages"].as_array().unwrap().clone()
+}
+
+/// Maps each workspace crate to its direct dependencies within the workspace.
+fn direct_dependencies() -> BTreeMap<String, BTreeSet<String>> {
     let name = |package: &Value| package["name"].as_str().unwrap().to_owned();
-    let packages = metadata["packages"].as_array().unwrap();
+    let packages = packages();
     let ours: BTreeSet<String> = packages.iter().map(&name).collect();
     let uses = |package: &Value| {
         let all = package["dependencies"].as_array().unwrap().iter();
@@ -79,6 +83,15 @@ fn check(crates: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
         violations.extend(uses.map(|used| format!("{pure} is built from {used}")));
     }
     violations
+}
+
+/// Otherwise `cargo install --git URL` and `cargo run` ask which one is meant.
+#[test]
+fn one_package_has_all_programs_and_a_default_one() {
+    let mut packages = packages();
+    packages.retain(|package| package["targets"].as_array().unwrap().iter().any(|it| it["kind"][0] == "bin"));
+    assert_eq!(packages.iter().map(|package| &package["name"]).collect::<Vec<_>>(), ["apelora"]);
+    assert_eq!(packages[0]["default_run"], "apelora");
 }
 
 #[test]

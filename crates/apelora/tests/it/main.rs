@@ -1,4 +1,4 @@
-//! Integration tests that run the `apelora` binary and check its output and exit codes.
+//! Integration tests that run the package's programs and check their output and exit codes.
 
 // Test helpers may panic, just like tests.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
@@ -25,6 +25,7 @@ mod graph;
 mod holds;
 mod installed;
 mod lease;
+mod lease_program;
 mod limits;
 mod long_lists;
 mod maintenance;

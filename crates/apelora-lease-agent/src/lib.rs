@@ -54,7 +54,8 @@ Commands for the units:
 
 --root DIR is put before the paths of all files. The valve and a restart still act on this host.";
 
-fn main() -> ExitCode {
+/// Runs the command that this process's arguments name.
+pub fn run() -> ExitCode {
     let arguments: Vec<_> = std::env::args_os().skip(1).map(|it| it.to_string_lossy().into_owned()).collect();
     let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
     let (root, command) = match arguments.as_slice() {

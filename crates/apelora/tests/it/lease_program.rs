@@ -1,0 +1,49 @@
+//! The commands of `apelora-lease` that only read files. The suite `valve` runs the others, in namespaces.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_apelora-lease");
+
+fn run(root: &Path, command: &str) -> (Option<i32>, String) {
+    let output = Command::new(PROGRAM).arg("--root").arg(root).arg(command).output().unwrap();
+    (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+#[test]
+fn a_host_that_was_never_switched_on_is_left_alone() {
+    let root = tempfile::tempdir().unwrap();
+    assert_eq!(run(root.path(), "wait"), (Some(0), String::new()));
+    assert_eq!(run(root.path(), "released"), (Some(0), String::new()));
+    assert!(run(root.path(), "show").1.contains("never switched on"));
+    assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
+}
+
+#[test]
+fn a_damaged_state_counts_as_armed() {
+    let root = tempfile::tempdir().unwrap();
+    fs::create_dir_all(root.path().join("var/lib/apelora-lease")).unwrap();
+    fs::write(root.path().join("var/lib/apelora-lease/state"), "rubbish").unwrap();
+    assert_eq!(run(root.path(), "released").0, Some(1));
+    let shown = run(root.path(), "show").1;
+    assert!(shown.contains("Incus waits") && shown.contains("lost its state"), "{shown}");
+}
+
+#[test]
+fn an_unknown_command_gets_the_usage() {
+    let (code, text) = run(Path::new("/nonexistent"), "close");
+    assert_eq!(code, Some(2));
+    assert!(text.starts_with("Usage: apelora-lease"), "{text}");
+}
+
+/// A crate's code names its source files in the messages of its panics.
+#[test]
+fn it_links_nothing_of_the_other_program() {
+    let bytes = fs::read(PROGRAM).unwrap();
+    let text = String::from_utf8_lossy(&bytes);
+    assert!(text.contains("apelora-lease-agent/src"));
+    for other in ["apelora-worker/src", "apelora-server/src", "/tokio-", "mimalloc"] {
+        assert!(!text.contains(other), "it contains {other}");
+    }
+}
