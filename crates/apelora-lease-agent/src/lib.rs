@@ -54,7 +54,7 @@ Commands for the units:
 
 --root DIR is put before the paths of all files. The valve and a restart still act on this host.";
 
-/// Runs the command that this process's arguments name.
+/// Parses the command line and runs the command.
 pub fn run() -> ExitCode {
     let arguments: Vec<_> = std::env::args_os().skip(1).map(|it| it.to_string_lossy().into_owned()).collect();
     let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();

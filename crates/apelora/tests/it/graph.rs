@@ -85,7 +85,7 @@ fn check(crates: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     violations
 }
 
-/// Otherwise `cargo install --git URL` and `cargo run` ask which one is meant.
+/// `cargo install --git URL` fails if two packages have programs, and `cargo run` if no program is the default.
 #[test]
 fn one_package_has_all_programs_and_a_default_one() {
     let mut packages = packages();

@@ -37,7 +37,7 @@ fn an_unknown_command_gets_the_usage() {
     assert!(text.starts_with("Usage: apelora-lease"), "{text}");
 }
 
-/// A crate's code names its source files in the messages of its panics.
+/// Finds linked crates by the source paths that their panic messages leave in the binary.
 #[test]
 fn it_links_nothing_of_the_other_program() {
     let bytes = fs::read(PROGRAM).unwrap();

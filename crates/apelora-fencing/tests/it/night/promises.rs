@@ -371,8 +371,8 @@ impl Watched {
     fn list_a_failed_start_as_running(&mut self, g: usize) {
         let guest = &mut self.night.guests.all[g];
         (guest.cleanup_until, guest.edit().is_running) = (u64::MAX, false);
-        // The simulation sets this when it lists the instance.
         let deadline = self.night.now + 300_000;
+        // The simulation sets this when it lists the instance.
         while !self.night.guests.all[g].settings.is_running {
             assert!(self.night.now < deadline, "no worker lists the instances");
             self.play_until(self.night.now + 100, true);
