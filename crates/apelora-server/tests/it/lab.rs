@@ -103,7 +103,7 @@ impl Lab {
         let (base, _) = admin.rsplit_once('/').expect("the URL of a test server ends with a database");
         let url = format!("{base}/{name}");
         let config = StoreConfig::new(DatabaseUrl::parse(&url).unwrap());
-        Store::upgrade(&config).await.unwrap();
+        crate::template::migrate(admin, &url).await;
         let store = Store::connect(&config).await.unwrap();
         let mut lab = Self::start("127.0.0.1:0".parse().unwrap(), store, |_| {}).await;
         lab.url = url;

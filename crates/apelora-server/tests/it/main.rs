@@ -37,6 +37,8 @@ mod roles;
 mod scenarios;
 mod scopes;
 mod switch;
+#[path = "../../../apelora-store/tests/it/template.rs"]
+mod template;
 mod tls;
 mod tokens;
 mod trail;

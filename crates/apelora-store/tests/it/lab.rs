@@ -102,7 +102,10 @@ impl Lab {
 
     /// Upgrades the schema, then opens the store.
     pub async fn store(&self) -> Store {
-        Store::upgrade(&self.config).await.unwrap();
+        match &self.admin {
+            Some(admin) => crate::template::migrate(admin, &self.url).await,
+            None => drop(Store::upgrade(&self.config).await.unwrap()),
+        }
         Store::connect(&self.config).await.unwrap()
     }
 

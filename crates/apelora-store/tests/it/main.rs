@@ -21,6 +21,7 @@ mod paging;
 mod repair;
 mod retention;
 mod schema;
+mod template;
 mod texts;
 mod trail;
 mod windows;

@@ -88,6 +88,24 @@ async fn every_earlier_version_upgraded_equals_a_fresh_database() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_copy_that_other_tests_get_equals_a_migrated_database() {
+    on_every_engine(|lab| async move {
+        let migrated = lab.sibling().await;
+        let status = Store::upgrade(&migrated.config).await.unwrap();
+        lab.store().await.close().await;
+        assert_eq!(Store::status(&lab.config).await.unwrap(), status);
+        let tables = catalogue(&migrated).await;
+        assert_eq!(catalogue(&lab).await, tables);
+        for table in tables.iter().map(|line| line.split(' ').next().unwrap()).collect::<BTreeSet<_>>() {
+            let count = format!("SELECT COUNT(*) FROM {table}");
+            assert_eq!(lab.number(&count).await, migrated.number(&count).await, "{table}");
+        }
+        migrated.remove().await;
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn upgrades_at_once_make_the_schema_once() {
     on_every_engine(|lab| async move {
