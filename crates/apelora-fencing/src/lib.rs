@@ -78,12 +78,12 @@ pub use supervisor::Supervisor;
 pub use time::{BootTime, Clock};
 pub use write::Write;
 
-#[cfg(test)]
+#[cfg(all(test, feature = "simulation"))]
 extern crate self as apelora_fencing;
-#[cfg(test)]
+#[cfg(all(test, feature = "simulation"))]
 #[path = "../tests/it/data.rs"]
 #[expect(dead_code, reason = "the integration tests use the rest")]
 mod data;
-#[cfg(test)]
+#[cfg(all(test, feature = "simulation"))]
 #[path = "tests/exhaustive/mod.rs"]
 mod exhaustive;

@@ -14,7 +14,7 @@ mod pass_timing;
 mod readings;
 mod recovery_obstacle;
 mod shutdown;
-#[cfg(test)]
+#[cfg(all(test, feature = "simulation"))]
 pub(crate) mod tests;
 mod wrong_server;
 

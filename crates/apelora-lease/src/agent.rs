@@ -1,6 +1,6 @@
 //! The agent of one member. It keeps its own lease (`own_lease`), and makes promises to its peers (`promises`).
 
-#[cfg(test)]
+#[cfg(all(test, feature = "simulation"))]
 #[path = "tests/abstraction.rs"]
 mod abstraction;
 mod own_lease;

@@ -15,6 +15,5 @@ mod docs;
 mod guards;
 mod leases;
 mod monotone;
-mod night;
 mod protocol;
 mod replay;

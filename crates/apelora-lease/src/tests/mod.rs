@@ -4,10 +4,12 @@
 mod bad_input;
 mod change;
 mod cluster;
+#[cfg(feature = "simulation")]
 mod exhaustive;
 mod faults;
 mod formats;
 mod life_cycle;
+#[cfg(feature = "simulation")]
 mod nodes;
 mod server;
 

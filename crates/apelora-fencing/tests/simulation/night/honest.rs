@@ -1,8 +1,8 @@
 //! Simulates nights with many faults at once, in which nothing lies. Nothing excuses a double start in them.
 //!
 //! BMCs fail in every way but a false Off that the worker cannot see through. People confirm only what they have
-//! seen, every attested watchdog works, and the workers reach the members' addresses. To print a night's events, run `APELORA_NIGHT=<seed> cargo test -p
-//! apelora-fencing --test it honest::one -- --ignored --nocapture`.
+//! seen, every attested watchdog works, and the workers reach the members' addresses. To print a night's events, run
+//! `APELORA_NIGHT=<seed> cargo simulate honest::one -- --ignored --nocapture`.
 
 use std::ops::Range;
 

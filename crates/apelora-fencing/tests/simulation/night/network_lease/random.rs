@@ -1,7 +1,7 @@
 //! Plays random nights with the network lease: honest ones, and ones in which BMCs lie.
 //!
-//! To print a night's events, run `APELORA_NIGHT=<seed> cargo test -p apelora-fencing --test it
-//! network_lease::random::one_honest -- --ignored --nocapture`, or the same with `one_with_lies`.
+//! To print a night's events, run
+//! `APELORA_NIGHT=<seed> cargo simulate network_lease::random::one_honest -- --ignored --nocapture`, or the same with `one_with_lies`.
 
 use std::ops::Range;
 

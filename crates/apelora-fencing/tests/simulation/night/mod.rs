@@ -2,8 +2,8 @@
 //!
 //! The incidents involve slow or misreporting BMCs, outages, suspended workers, wrong clocks, members that
 //! come back, and operator actions. A night lasts up to about 200 passes and is fully determined by its seed.
-//! To print a night's events, run `APELORA_NIGHT=<seed> cargo test -p apelora-fencing --test it night::one --
-//! --ignored --nocapture`.
+//! To print a night's events, run
+//! `APELORA_NIGHT=<seed> cargo simulate night::one -- --ignored --nocapture`.
 
 mod chassis;
 mod claims;

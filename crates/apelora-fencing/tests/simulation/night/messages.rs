@@ -6,8 +6,8 @@
 //!   for the repair.
 //! * TRUE: see [`claims`](super::claims).
 //!
-//! Nothing lies in these nights. To print one, run `APELORA_NIGHT=<seed> cargo test -p apelora-fencing --test it
-//! messages::one -- --ignored --nocapture`.
+//! Nothing lies in these nights. To print one, run
+//! `APELORA_NIGHT=<seed> cargo simulate messages::one -- --ignored --nocapture`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

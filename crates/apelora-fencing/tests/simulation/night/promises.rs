@@ -5,8 +5,8 @@
 //! * RED: if an instance that should run has been down for longer than a recovery takes, the level is `down`.
 //! * GREEN: a healthy cluster is called protected.
 //!
-//! An exception that a known limit explains is counted. To print a night's events, run `APELORA_NIGHT=<seed> cargo
-//! test -p apelora-fencing --test it promises::one -- --ignored --nocapture`.
+//! An exception that a known limit explains is counted. To print a night's events, run
+//! `APELORA_NIGHT=<seed> cargo simulate promises::one -- --ignored --nocapture`.
 
 use std::collections::BTreeMap;
 

@@ -23,8 +23,10 @@ use crate::night::site::{Capabilities, Site};
 use crate::night::timing::Delays;
 use crate::night::workers::Night;
 
-/// The memory that each server has for instances, in bytes.
-const MEMORY: u64 = (24_105 - 2_048) << 20;
+/// The memory that a server's own system uses, in bytes.
+const SYSTEM_MEMORY: u64 = 2_048 << 20;
+/// The memory that a server has for instances, in bytes, unless the scenario names another size.
+const MEMORY: u64 = (24_105 << 20) - SYSTEM_MEMORY;
 
 /// A simulation, and what only the steps of a scenario need to know about it.
 pub(super) struct Stage {
@@ -173,6 +175,13 @@ impl Stage {
             ServerEvent::FillPageCache => {}
             ServerEvent::ManualScheduling => guests.placement.manual.push(n),
             ServerEvent::RefuseMoves => guests.placement.closed.push(n),
+            ServerEvent::Mebibytes(size) => {
+                guests.memory[n] = (u64::from(*size) << 20).saturating_sub(SYSTEM_MEMORY);
+            }
+            // An instance of the simulation fails on at most one server.
+            ServerEvent::FailStarts(None) if guests.all.iter().all(|guest| guest.fails_on.is_none()) => {
+                guests.all.iter_mut().for_each(|guest| guest.fails_on = Some(n));
+            }
             _ => return unknown("this event"),
         }
         Ok(())

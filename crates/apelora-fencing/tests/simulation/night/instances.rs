@@ -121,7 +121,7 @@ pub(crate) struct Guests {
     /// Whether the storage lets only one server at a time use a volume.
     pub(crate) has_locks: bool,
     /// The memory of each server, in the unit of the instances' limits.
-    memory: u64,
+    pub(crate) memory: Vec<u64>,
     /// The time until which every member is in maintenance.
     pub(crate) no_targets_until: u64,
     /// For each instance, its location and whether it ran at the time of the latest event.
@@ -176,7 +176,7 @@ impl Guests {
             placement: Placement::default(),
             starts: Vec::new(),
             has_locks: false,
-            memory,
+            memory: vec![memory; site.servers.len()],
             no_targets_until: 0,
             announced: Vec::new(),
             booted: vec![Some(0); site.servers.len()],
@@ -294,7 +294,7 @@ impl Guests {
 
     fn free_memory(&self, n: usize) -> u64 {
         let running = self.all.iter().filter(|guest| guest.runs_on.contains(&n));
-        self.memory.saturating_sub(running.filter_map(|guest| guest.settings.memory).sum())
+        self.memory[n].saturating_sub(running.filter_map(|guest| guest.settings.memory).sum())
     }
 
     pub(crate) fn capacity(&self, site: &Site, now: u64) -> Capacity {
