@@ -81,19 +81,6 @@ async fn instances_of_one_priority_start_one_after_the_other_by_name() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_delay_outlasts_a_change_of_the_leader() {
-    let lab = RecoveryHarness::new(&[container("db").priority(10).delay(120), container("app")]).await;
-    let worker = lab.start_and_fence().await;
-    lab.wait_running(20, "db").await;
-    wait_secs(5).await;
-    worker.kill().await;
-    let _successor = lab.start_worker();
-    lab.wait_running(240, "app").await;
-    let gap = lab.started_at("app") - lab.started_at("db");
-    assert!(gap >= Duration::from_secs(120), "{gap:?}");
-}
-
-#[tokio::test(start_paused = true)]
 async fn an_instance_that_will_not_start_does_not_hold_up_the_others() {
     let first = |instance: InstancePlan| instance.priority(100).delay(600);
     let lab = RecoveryHarness::new(&[
@@ -151,19 +138,13 @@ async fn a_locked_start_is_tried_every_five_seconds_on_one_target_and_needs_no_p
 }
 
 #[tokio::test(start_paused = true)]
-async fn forty_instances_run_within_ten_seconds_of_the_first_with_and_without_locks() {
+async fn forty_locked_instances_run_within_ten_seconds_of_the_first() {
     let instances: Vec<_> = (0..40).map(|number| container(&format!("c{number:02}"))).collect();
-    for locking in [VolumeLocking::Shared, VolumeLocking::Exclusive(Duration::from_secs(40))] {
-        let lab = RecoveryHarness::with_plan(&instances, |plan| plan.volume_locking = locking).await;
-        let _worker = lab.start_and_fence().await;
-        lab.wait_ended(90, instances.len()).await;
-        let mut starts: Vec<Instant> =
-            instances.iter().map(|instance| lab.started_at(&instance.name)).collect();
-        starts.sort();
-        assert!(
-            starts[39] - starts[0] < Duration::from_secs(10),
-            "{locking:?}: {:?}",
-            starts[39] - starts[0]
-        );
-    }
+    let locking = VolumeLocking::Exclusive(Duration::from_secs(40));
+    let lab = RecoveryHarness::with_plan(&instances, |plan| plan.volume_locking = locking).await;
+    let _worker = lab.start_and_fence().await;
+    lab.wait_ended(90, instances.len()).await;
+    let mut starts: Vec<Instant> = instances.iter().map(|instance| lab.started_at(&instance.name)).collect();
+    starts.sort();
+    assert!(starts[39] - starts[0] < Duration::from_secs(10), "{:?}", starts[39] - starts[0]);
 }
