@@ -2,15 +2,17 @@
 # What the suites share. A suite is a file scripts/suites/NAME that is read in a shell of its own with these functions at
 # hand, by scripts/lib/run-suite. It defines
 #
-#   run      the short form: `scripts/test --ci` runs it, and so does plain `scripts/test` if suites.txt marks it "basic"
-#   ci       what `scripts/test --ci` runs in its place
+#   run      the short form. scripts/lib/suites.txt says which levels run it
+#   ci       what `scripts/test --ci` and `--changed` run in its place
 #   long     what `scripts/test --full` runs in place of both; a suite may have that alone
 #   run_files FILE-OR-FOLDER...   plays files of the caller's choice
+#   run_tests "CRATE [FILTER]"... runs some of its Rust tests
+#   repeat TEST...                runs these failed tests for --failed, which otherwise repeats the whole form
 #   needs    installs what cargo does not bring; a suite that has it is left out with --quick
 #   wants    installs what makes the suite more complete, but not with --quick
 #
-# A suite counts through cargo_tests, tap_tests and `result`. It stops what it starts with `at_end`. Suites run at the same
-# time, so each keeps to its own files, ports and databases.
+# A suite counts through cargo_tests, tap_tests, `check` and `result`. It stops what it starts with `at_end`. Suites run at the same
+# time, so each keeps to its own files, ports and databases. scripts/lib/inputs.toml says which changes can affect it.
 
 WORK=$PWD/.work
 export WORK
@@ -33,6 +35,10 @@ say() { printf '\n== %s\n' "$*"; }
 
 # Packages --------------------------------------------------------------------------------------------------------
 
+# online COMMAND...: with the machine's network, which the suites do not have.
+ONLINE=$PWD/tests/labs/online
+online() { "$ONLINE" "$@"; }
+
 as_root() { if [[ $(id -u) = 0 ]]; then "$@"; else sudo "$@"; fi; }
 
 # in_turn COMMAND...: one suite at a time installs something. What the command leaves running does not keep the lock.
@@ -51,8 +57,8 @@ install_program() {
   ! is_there "$1" || return 0
   [[ -n $(type -P apt-get) ]] || die "$1 is missing; install it (on Debian: package $2)"
   say "installing $2"
-  [[ -f $WORK/apt-updated ]] || { as_root apt-get update -q >"$WORK/apt.log" 2>&1 || true; touch "$WORK/apt-updated"; }
-  as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends \
+  [[ -f $WORK/apt-updated ]] || { as_root "$ONLINE" apt-get update -q >"$WORK/apt.log" 2>&1 || true; touch "$WORK/apt-updated"; }
+  as_root "$ONLINE" env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends \
     -o DPkg::Lock::Timeout=600 "$2" >>"$WORK/apt.log" 2>&1 ||
     die "apt-get install $2 failed; see $WORK/apt.log"
 }
@@ -90,12 +96,12 @@ uv_install() {
   local venv=$WORK/venv-uv index
   if [[ ! -x $venv/bin/uv ]]; then
     make_venv "$venv"
-    "$venv/bin/pip" install --quiet --disable-pip-version-check uv==0.14.0
+    online "$venv/bin/pip" install --quiet --disable-pip-version-check uv==0.14.0
   fi
   # uv does not read pip's settings.
   index=${PIP_INDEX_URL:-$("$venv/bin/pip" config get global.index-url 2>/dev/null || true)}
   # With PYTHONDONTWRITEBYTECODE, each start of a program would compile its libraries again.
-  "$venv/bin/uv" pip install --quiet --system-certs --compile-bytecode ${index:+--default-index "$index"} "$@"
+  online "$venv/bin/uv" pip install --quiet --system-certs --compile-bytecode ${index:+--default-index "$index"} "$@"
 }
 
 # need_ironic_plugin: the plugin's wheel for PYTHON, in a folder of this suite, because several suites share the interpreter.
@@ -117,7 +123,7 @@ need_package() {
   mkdir -p "$WORK/deb-$SUITE"
   # A copy, because another suite may build it again.
   # shellcheck disable=SC2016 # the inner shell's
-  built=$(in_turn bash -o pipefail -ec 'built=$(scripts/package --program target/debug/apelora | tail -n 1)
+  built=$(in_turn online bash -o pipefail -ec 'built=$(scripts/package --program target/debug/apelora | tail -n 1)
     cp "$built" "$0" && basename "$built"' "$WORK/deb-$SUITE")
   export PACKAGE=$WORK/deb-$SUITE/$built
 }
@@ -157,10 +163,9 @@ can_make_a_lab() {
 # APELORA_TEST_<NAME>_URL. scripts/test stops it at its end.
 need_database() {
   install_database "$1"
-  mkdir -p "$DATABASES"
   # Its user has to get there.
-  chmod 711 "$DATABASES"
-  start_database "$1" "$DATABASES/$1"
+  chmod 711 "$SHARED"
+  start_database "$1" "$SHARED/$1"
 }
 
 # need_own_database postgres|mariadb: a server for this suite alone, which it may stop. Sets APELORA_TEST_<NAME>_WORK too.
@@ -193,7 +198,7 @@ start_mysql() {
 
 install_mysql() {
   [[ -x $MYSQL_PREFIX/bin/mysqld ]] ||
-    micromamba create --yes --quiet --prefix "$MYSQL_PREFIX" --channel conda-forge "mysql-server=$1" "mysql-client=$1" ||
+    online micromamba create --yes --quiet --prefix "$MYSQL_PREFIX" --channel conda-forge "mysql-server=$1" "mysql-client=$1" ||
     die "MySQL $1 cannot be installed from conda-forge"
 }
 
@@ -213,45 +218,82 @@ start_database() {
   export "APELORA_TEST_${1^^}_URL=$(tests/labs/"$1".sh url "$2")"
 }
 
+# Keystone --------------------------------------------------------------------------------------------------------
+
+# need_keystone: the run's one Keystone, as it was after its set-up; sets APELORA_TEST_KEYSTONE. A suite may change and stop
+# it, so it needs the mark "keystone" in suites.txt. This sets PYTHON and PATH, so call it before need_python.
+need_keystone() {
+  need_python venv-keystone tests/labs/keystone.txt
+  export KEYSTONE_PYTHON=$PYTHON APELORA_TEST_KEYSTONE=$SHARED/keystone
+  at_end tests/labs/keystone.sh stop "$APELORA_TEST_KEYSTONE"
+  tests/labs/keystone.sh reset "$APELORA_TEST_KEYSTONE"
+  tests/labs/keystone.sh start "$APELORA_TEST_KEYSTONE"
+}
+
 # Counting --------------------------------------------------------------------------------------------------------
 
 # result passed|failed|skipped NAME [REASON]
 result() { printf '%s\t%s\t%s\t\n' "$1" "$2" "${3:-}" >>"$RESULTS"; }
 
-# Everything is built together, once: a build of one crate alone gives its dependencies other features, and cargo would
-# make them again.
-build() { cargo test --workspace --locked --no-run; }
+# check NAME COMMAND...: counts a command as one test.
+check() { if "${@:2}"; then result passed "$SUITE: $1"; else result failed "$SUITE: $1"; fi; }
 
-# cargo_tests [-p CRATE] ARGS...: `cargo nextest run ARGS`, or `cargo test ARGS` where nextest is missing. With
-# --run-ignored only it runs the tests that are marked #[ignore].
+# Cargo's arguments for the optimised build of the simulations. The alias `cargo simulate` has the same.
+# shellcheck disable=SC2034 # used by the scripts that read this one
+SIMULATION=(-p apelora -p apelora-fencing -p apelora-lease --features 'apelora-fencing/simulation,apelora-lease/simulation'
+  --config .cargo/simulation.toml)
+
+# cargo_tests CRATE[,CRATE...] ARGS...: builds only the test programs of these crates, and runs them with nextest's ARGS.
 cargo_tests() {
-  local status=0 chosen=(--workspace)
-  if cargo nextest --version >/dev/null 2>&1; then
-    # A report of its own: other suites run at the same time.
-    local report=$WORK/results/$SUITE.xml config=$WORK/results/$SUITE.toml
-    printf '[profile.default.junit]\npath = "%s"\n' "$report" >"$config"
-    rm -f "$report"
-    while [[ $# -gt 0 ]]; do
-      case $1 in
-        --workspace) ;;
-        -p) chosen+=(-E "package(=$2)") && shift ;;
-        *) chosen+=("$1") ;;
-      esac
-      shift
+  local crate file name
+  # With `apelora`, the libraries have the features of the whole workspace, so they are not built again.
+  local packages=(-p apelora) targets=()
+  for crate in ${1//,/ }; do
+    [[ $crate != apelora ]] || { targets+=(--bin apelora --test programs) && continue; }
+    packages+=(-p "$crate")
+    [[ " ${targets[*]} " = *" --lib "* ]] || targets+=(--lib)
+    for file in "crates/$crate"/tests/{*.rs,*/main.rs}; do
+      name=${file#crates/*/tests/} name=${name%.rs} name=${name%/main}
+      [[ ! -f $file || $name = simulation ]] || targets+=(--test "$name")
     done
-    cargo nextest run --locked --tool-config-file "apelora:$config" "${chosen[@]}" || status=$?
-    [[ -f $report ]] || { result failed "cargo nextest run ${chosen[*]}" "did not run any test"; return 1; }
-    # One testcase element a line; a failed one holds a failure or error element.
-    awk 'function give() { if (name != "") printf "%s\t%s\t\t%s\n", state, name, secs }
-      match($0, /<testcase name="[^"]*" classname="[^"]*" timestamp="[^"]*" time="[^"]*"/) {
-        give(); split(substr($0, RSTART, RLENGTH), part, "\""); name = part[4] " " part[2]; secs = part[8]; state = "passed" }
-      /<(failure|error)[ >]/ { state = "failed" }
-      END { give() }' "$report" >>"$RESULTS"
-  else
-    local log=$WORK/cargo-test.log
-    cargo test --locked "$@" 2>&1 | tee "$log" || status=$?
-    sed -n 's/^test \(.*\) \.\.\. ok$/passed\t\1\t\t/p; s/^test \(.*\) \.\.\. FAILED$/failed\t\1\t\t/p' "$log" >>"$RESULTS"
+  done
+  nextest "${packages[@]}" "${targets[@]}" "${@:2}"
+}
+
+# filterset "CRATE [FILTER]"...: nextest's expression for these tests. FILTER is a part of their names, or =NAME.
+filterset() {
+  local line crate filter expression='none()'
+  for line in "$@"; do
+    read -r crate filter <<<"$line"
+    expression+=" | (package(=$crate)${filter:+ & test($filter)})"
+  done
+  echo "$expression"
+}
+
+# repeat_tests TEST...: calls the suite's run_tests with these names from its results.
+repeat_tests() {
+  local test tests=()
+  for test in "$@"; do tests+=("${test%%[: ]*} =${test#* }"); done
+  run_tests "${tests[@]}"
+}
+
+# nextest ARGS...: `cargo nextest run ARGS`, counted. With --run-ignored only it runs the tests that are marked #[ignore].
+nextest() {
+  # A report of its own: other suites run at the same time.
+  local status=0 report=$WORK/results/$SUITE.xml config=$WORK/results/$SUITE.toml
+  printf '[profile.default.junit]\npath = "%s"\n' "$report" >"$config"
+  rm -f "$report"
+  cargo nextest run --locked --tool-config-file "apelora:$config" "$@" || status=$?
+  if ! grep -qs '<testcase ' "$report"; then
+    result failed "suite $SUITE" "$([[ $status = 4 ]] && echo "no test has such a name" || echo "its tests do not build")"
+    return 1
   fi
+  # One testcase element a line; a failed one holds a failure or error element.
+  awk 'function give() { if (name != "") printf "%s\t%s\t\t%s\n", state, name, secs }
+    match($0, /<testcase name="[^"]*" classname="[^"]*" timestamp="[^"]*" time="[^"]*"/) {
+      give(); split(substr($0, RSTART, RLENGTH), part, "\""); name = part[4] " " part[2]; secs = part[8]; state = "passed" }
+    /<(failure|error)[ >]/ { state = "failed" }
+    END { give() }' "$report" >>"$RESULTS"
   return "$status"
 }
 

@@ -183,6 +183,6 @@ def scenario_case(number, title, play):
 if __name__ == '__main__':
     os.environ.pop('OS_CLOUD', None)
     commands = [command_case(command, auth) for auth in ('noauth', 'http_basic') for command in ('baremetal', 'openstack')]
-    report((commands[-1:] if sys.argv[1:] == ['--once'] else commands)
+    report({'--sdk': [], '--once': commands[-1:], '': commands}[''.join(sys.argv[1:])]
            + [sdk_case('noauth'), sdk_case('http_basic'), ('a wrong or missing password is refused', wrong_password)]
            + [scenario_case(*scenario) for scenario in scenarios.SCENARIOS], at_once=2)

@@ -14,7 +14,8 @@ HOST=(systemd systemd-sysv dbus iproute2 nftables ca-certificates openssh-server
 DATABASE=(mariadb-server mariadb-backup galera-4 socat)
 
 die() { echo "debian.sh: $*" >&2; exit 1; }
-logged() { "$@" >>"$LOG" 2>&1 || { tail -n 20 "$LOG" >&2; die "$1 failed; see $LOG"; }; }
+# All that it runs installs packages.
+logged() { "$(dirname "$0")/online" "$@" >>"$LOG" 2>&1 || { tail -n 20 "$LOG" >&2; die "$1 failed; see $LOG"; }; }
 
 # apt_in ROOT ARGUMENT...
 apt_in() {

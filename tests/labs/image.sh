@@ -12,7 +12,8 @@ mkdir -p "$1/context/packaging"
 dir=$(cd "$1" && pwd)
 # The driver vfs copies layers, and works on every file system.
 export BUILDAH_ISOLATION=chroot
-buildah() { command buildah --root "$dir/root" --runroot "$dir/run" --storage-driver vfs "$@"; }
+# The Containerfile installs packages.
+buildah() { "$root/tests/labs/online" buildah --root "$dir/root" --runroot "$dir/run" --storage-driver vfs "$@"; }
 
 base=$(buildah from scratch)
 cp -a "$("$root/tests/labs/debian.sh" 13)/." "$(buildah mount "$base")"

@@ -18,7 +18,8 @@ UNPACKED=(bash dash coreutils util-linux mount grep sed findutils procps libc-bi
   nftables tar gzip xz-utils python3)
 
 die() { echo "error: $*" >&2; exit 1; }
-logged() { "$@" >>"$LOG" 2>&1 || { tail -5 "$LOG" >&2; die "$1 failed; see $LOG"; }; }
+online() { "$(dirname "$0")/online" "$@"; }
+logged() { online "$@" >>"$LOG" 2>&1 || { tail -5 "$LOG" >&2; die "$1 failed; see $LOG"; }; }
 
 mirror() {
   local uri
@@ -41,7 +42,7 @@ install_tools() {
   local tool missing=()
   for tool in "${TOOLS[@]}"; do command -v "${tool%:*}" >/dev/null || missing+=("${tool#*:}"); done
   [ ${#missing[@]} -gt 0 ] || return 0
-  apt-get -q update >>"$LOG" 2>&1 || true
+  online apt-get -q update >>"$LOG" 2>&1 || true
   logged apt-get -qy -o DPkg::Lock::Timeout=300 install --no-install-recommends "${missing[@]}"
 }
 
@@ -57,7 +58,7 @@ install_incus() {
   mkdir -p "$parts"
   cp /etc/apt/sources.list.d/*.sources /etc/apt/sources.list.d/*.list "$parts/" 2>/dev/null || true
   sources bookworm-backports >"$parts/apelora-backports.sources"
-  "${apt[@]}" update >>"$LOG" 2>&1 || true
+  online "${apt[@]}" update >>"$LOG" 2>&1 || true
   # The package wants to start its service; policy-rc.d keeps it from doing so.
   if [ ! -e /usr/sbin/policy-rc.d ]; then
     trap 'rm -f /usr/sbin/policy-rc.d' EXIT

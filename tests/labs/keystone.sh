@@ -3,6 +3,7 @@
 #
 #   keystone.sh start DIR          sets it up the first time, starts it, and waits until it answers
 #   keystone.sh stop DIR           stops it by its process id
+#   keystone.sh reset DIR          stops it, and undoes all that was changed since its set-up
 #   keystone.sh list DIR           names the personas
 #   keystone.sh env DIR PERSONA    prints the OS_* settings of a persona, for `eval`
 #
@@ -97,8 +98,11 @@ start() {
   serve
   for _ in $(seq 1 480); do
     if answers; then
-      [[ -e $dir/set-up ]] || "$python" "$here/keystone_personas.py" "$url" "$dir/personas.json"
-      touch "$dir/set-up"
+      if [[ ! -e $dir/set-up ]]; then
+        "$python" "$here/keystone_personas.py" "$url" "$dir/personas.json"
+        "$python" -c 'import sqlite3, sys; sqlite3.connect(sys.argv[1]).execute("VACUUM INTO ?", sys.argv[2:])' \
+          "$dir/keystone.db" "$dir/set-up"
+      fi
       return 0
     fi
     # Not `running`: until the child has called exec, its command line is this script's.
@@ -125,9 +129,17 @@ stop() {
   rm -f "$dir/pid"
 }
 
+# The file `set-up` is a copy of the database from the end of the set-up.
+reset() {
+  stop
+  rm -f "$dir"/keystone.db*
+  [[ ! -e $dir/set-up ]] || cp "$dir/set-up" "$dir/keystone.db"
+}
+
 case $verb in
   start) start ;;
   stop) stop ;;
+  reset) reset ;;
   list) "$python" "$here/keystone_personas.py" list "$dir/personas.json" ;;
   env) "$python" "$here/keystone_personas.py" env "$dir/personas.json" "${3:?a persona}" ;;
   *) die "unknown verb $verb" ;;

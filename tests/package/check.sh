@@ -30,7 +30,7 @@ report() {
 # inside COMMAND...: in the clean system. Becomes the command, so that its process id is the command's.
 inside() {
   # shellcheck disable=SC2016 # $0 and $@ are the inner shell's
-  exec env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive \
+  exec ${network:+"$network"} env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive \
     unshare --mount sh -c 'mount -t proc proc "$0/proc" && exec chroot "$0" "$@"' "$root" "$@"
 }
 
@@ -52,6 +52,7 @@ clean_system() {
 }
 
 installs() {
+  local network=$here/../labs/online
   cp "$package" "$root/root/apelora.deb"
   in_root apt-get update -q && in_root apt-get install -y -q --no-install-recommends /root/apelora.deb dbus
 }

@@ -13,6 +13,8 @@ from typing import TypeVar
 
 SOURCES = pathlib.Path(__file__).resolve().parent
 ROOT = SOURCES.parents[2]
+# Runs a command that installs packages.
+ONLINE = ROOT / "tests/labs/online"
 CACHE = (ROOT / ".work/guests").resolve()
 
 # In seconds. A request to Incus costs the guests up to a second of processor time, so polls of it are rare.

@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import tempfile
 
-from .host import LabError, cached, run, say
+from .host import ONLINE, LabError, cached, run, say
 from .setups import Setup
 
 # The first suite whose sanlock can be told that a host is dead.
@@ -86,6 +86,7 @@ def make_bootable(folder: pathlib.Path) -> None:
 
 def extract_packages(packages: tuple[str, ...], tree: pathlib.Path) -> None:
     run(
+        ONLINE,
         "mmdebstrap",
         "--variant=extract",
         f"--include={','.join(packages)}",

@@ -3,7 +3,7 @@
 import pathlib
 import shutil
 
-from ..host import ROOT, cached, run, say
+from ..host import ONLINE, ROOT, cached, run, say
 from ..image import BOOT_MODULES, kernel_release, make_bootable
 
 DEBIAN = "13"
@@ -37,7 +37,7 @@ def build(folder: pathlib.Path) -> None:
 
 
 def inside(tree: pathlib.Path, *command: str) -> str:
-    """Runs a command in the tree. No process that it starts outlives it."""
+    """Runs a command of the installation in the tree. No process that it starts outlives it."""
     environment = (
         "PATH=/usr/sbin:/usr/bin:/sbin:/bin",
         "LC_ALL=C.UTF-8",
@@ -45,7 +45,8 @@ def inside(tree: pathlib.Path, *command: str) -> str:
         "INITRD=No",
     )
     script = 'mount -t proc proc "$0/proc" && exec chroot "$0" "$@"'
-    return run("env", "-i", *environment, "unshare", "--mount", "--pid", "--fork", "sh", "-c", script, tree, *command)
+    unshare = ("unshare", "--mount", "--pid", "--fork")
+    return run(ONLINE, "env", "-i", *environment, *unshare, "sh", "-c", script, tree, *command)
 
 
 def versions() -> str:

@@ -1,0 +1,117 @@
+"""What scripts/test chooses in a copy of the repository."""
+
+import pytest
+from checkout import Checkout, tracked_files
+
+
+@pytest.fixture(scope="module")
+def first(tmp_path_factory):
+    checkout = Checkout(tmp_path_factory.mktemp("choice"), tracked_files())
+    return checkout, checkout.git("rev-parse", "HEAD")
+
+
+@pytest.fixture
+def checkout(first):
+    checkout, commit = first
+    checkout.git("reset", "--quiet", "--hard", commit)
+    checkout.git("clean", "--quiet", "--force", "-d")
+    return checkout
+
+
+def chosen(checkout, *arguments):
+    """For each suite, its form and arguments."""
+    lines = checkout.test("--list", *arguments).stdout.splitlines()
+    return dict(line.split(" ", 1) for line in lines if line and not line.startswith("=="))
+
+
+def test_a_page_of_the_manual_runs_only_the_tests_that_read_it(checkout):
+    checkout.append("docs/holds.md")
+    suites = chosen(checkout, "--changed")
+    assert list(suites) == ["rust"] and "apelora documents::" in suites["rust"]
+    assert "apelora-store" not in suites["rust"]
+
+
+def test_a_page_that_a_lab_follows_runs_that_lab(checkout):
+    checkout.append("docs/protect.md")
+    assert chosen(checkout, "--changed")["protect"] == "ci"
+    said = checkout.test("--list", "--changed").stderr
+    assert "protect          docs/protect.md" in said and "scripts/test --full protect" in said
+
+
+def test_a_guard_runs_its_own_crate_first_and_then_all_that_is_built_from_it(checkout):
+    checkout.append("crates/apelora-fencing/src/guard.rs")
+    suites = chosen(checkout, "--changed")
+    assert suites["rust"].startswith("run_tests: apelora-fencing, then, apelora, ")
+    assert "apelora-worker" in suites["rust"] and "apelora-policy" not in suites["rust"]
+    assert {"simulation", "nights", "incus", "protect", "lint-rust"} <= suites.keys()
+    assert "real-storage" not in suites
+    said = checkout.test("--list", "--changed").stderr
+    assert " real-storage " in said and "scripts/mutate-guards" in said
+
+
+def test_a_crate_of_the_worker_runs_no_suite_of_ironic(checkout):
+    checkout.append("crates/apelora-ipmi/src/lib.rs")
+    suites = chosen(checkout, "--changed")
+    assert "ipmi" in suites and not {"beside-ironic", "clients", "tempest", "simulation"} & suites.keys()
+
+
+def test_a_rust_test_runs_only_its_crate(checkout):
+    checkout.append("crates/apelora-fencing/tests/it/guards.rs")
+    assert chosen(checkout, "--changed") == {"lint-rust": "run", "rust": "run_tests: apelora-fencing"}
+
+
+def test_a_command_runs_the_suites_that_call_it_or_a_command_that_uses_it(checkout):
+    checkout.append("crates/apelora/src/commands/availability.rs")
+    assert chosen(checkout, "--changed").keys() == {"lint-rust", "released", "rust", "without-demo"}
+    checkout.append("crates/apelora/src/commands/maintenance_add.rs")
+    assert "beside-ironic" in chosen(checkout, "--changed")
+
+
+def test_help_text_runs_no_lab_but_an_argument_does(checkout):
+    checkout.append("crates/apelora/src/cli/status.rs", "/// Other words\n")
+    assert chosen(checkout, "--changed").keys() == {"lint-rust", "released", "rust", "without-demo"}
+    checkout.append("crates/apelora/src/cli/status.rs", "struct Other;\n")
+    assert {"nights", "protect"} <= chosen(checkout, "--changed").keys()
+
+
+def test_a_python_module_runs_the_suites_that_import_it(checkout):
+    checkout.append("tests/e2e/valve_sender.py")
+    assert chosen(checkout, "--changed").keys() == {"lint-scripts", "valve"}
+
+
+def test_a_night_is_played_alone_unless_its_player_has_changed(checkout):
+    checkout.append("tests/nights/gap.txt")
+    assert chosen(checkout, "--changed")["nights"] == f"run_files: {checkout.folder}/tests/nights/gap.txt"
+    checkout.append("crates/apelora/tests/it/nights/play.rs")
+    assert chosen(checkout, "--changed")["nights"] == "run"
+
+
+def test_an_unknown_path_runs_all_of_ci_and_what_has_no_time_there(checkout):
+    checkout.append("new file.txt")
+    assert chosen(checkout, "--changed").items() >= chosen(checkout, "--ci").items()
+    assert "tempest" in chosen(checkout, "--changed")
+    assert "does not name new file.txt" in checkout.test("--list", "--changed").stderr
+
+
+def test_commits_since_the_base_count_and_so_do_both_names_of_a_moved_file(checkout):
+    checkout.git("mv", "clients/tempest-plugin/pyproject.toml", "tests/alerts/")
+    checkout.commit()
+    assert {"alerts", "tempest"} <= chosen(checkout, "--changed", "HEAD~1").keys()
+    assert "name the commit before your work" in checkout.test("--list", "--changed", code=2).stderr
+    assert chosen(checkout, "--changed", "HEAD") == {}
+    assert "git knows no commit nope" in checkout.test("--list", "--changed", "nope", code=2).stderr
+
+
+def test_ci_has_the_real_systems_and_the_lints(checkout):
+    suites = chosen(checkout, "--ci").keys()
+    assert {"incus", "protect", "beside-ironic", "valve", "rust", "simulation"} <= suites
+    assert {"lint-rust", "lint-scripts", "licences", "doc-tests", "without-demo", "runner"} <= suites
+
+
+def test_quick_takes_a_crate_and_a_filter(checkout):
+    assert chosen(checkout, "--quick", "fencing", "guards::") == {"rust": "run_tests: apelora-fencing guards::"}
+    assert chosen(checkout, "--quick", "crates/apelora-worker/") == {"rust": "run_tests: apelora-worker"}
+    assert chosen(checkout, "--quick", "worker") == {"rust": "run_tests: apelora-worker"}
+    assert chosen(checkout, "--quick", "fencing", "night::") == {"simulation": "run_tests: apelora-fencing night::"}
+    assert chosen(checkout, "--quick", "rust") == {"rust": "run"}
+    assert "crates are: apelora api" in checkout.test("--list", "--quick", "nope", code=2).stderr
