@@ -78,12 +78,15 @@ pub use supervisor::Supervisor;
 pub use time::{BootTime, Clock};
 pub use write::Write;
 
-#[cfg(all(test, feature = "simulation"))]
+#[cfg(test)]
+#[cfg(feature = "simulation")]
 extern crate self as apelora_fencing;
-#[cfg(all(test, feature = "simulation"))]
+#[cfg(test)]
+#[cfg(feature = "simulation")]
 #[path = "../tests/it/data.rs"]
 #[expect(dead_code, reason = "the integration tests use the rest")]
 mod data;
-#[cfg(all(test, feature = "simulation"))]
+#[cfg(test)]
+#[cfg(feature = "simulation")]
 #[path = "tests/exhaustive/mod.rs"]
 mod exhaustive;

@@ -14,7 +14,8 @@ mod pass_timing;
 mod readings;
 mod recovery_obstacle;
 mod shutdown;
-#[cfg(all(test, feature = "simulation"))]
+#[cfg(test)]
+#[cfg(feature = "simulation")]
 pub(crate) mod tests;
 mod wrong_server;
 

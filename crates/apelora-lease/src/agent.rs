@@ -1,6 +1,7 @@
 //! The agent of one member. It keeps its own lease (`own_lease`), and makes promises to its peers (`promises`).
 
-#[cfg(all(test, feature = "simulation"))]
+#[cfg(test)]
+#[cfg(feature = "simulation")]
 #[path = "tests/abstraction.rs"]
 mod abstraction;
 mod own_lease;
