@@ -7,6 +7,7 @@ each argument of a chosen suite.
 import re
 import subprocess
 import sys
+import tomllib
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple, NoReturn
 
@@ -33,10 +34,13 @@ def refuse(message: str) -> NoReturn:
 
 
 def find_base(name: str | None) -> str:
+    """The last commit that HEAD shares with it, so that newer work on another branch does not count."""
     if name is None:
-        name = (git("merge-base", "HEAD", "@{upstream}") or "HEAD").strip()
-    commit = git("rev-parse", "--verify", "--quiet", "--end-of-options", f"{name}^{{commit}}")
-    return commit.strip() if commit else refuse(f"git knows no commit {name}; name one, as in: --changed HEAD~3")
+        name = "@{upstream}" if git("rev-parse", "@{upstream}") else "HEAD"
+    commit = git("merge-base", "HEAD", name)
+    if not commit:
+        refuse(f"git knows no commit {name} that shares a history with HEAD; name one, as in: --changed HEAD~3")
+    return commit.strip()
 
 
 def changed_files(base: str) -> list[str]:
@@ -58,7 +62,7 @@ def is_help_text(path: str, base: str) -> bool:
 
 
 def has_form(suite: str, form: str) -> bool:
-    return f"\n{form}()" in (ROOT / "scripts/suites" / suite).read_text()
+    return f"\n{form}()" in "\n" + (ROOT / "scripts/suites" / suite).read_text()
 
 
 def rust_arguments(effects: list[Effect]) -> list[str]:
@@ -74,7 +78,10 @@ def choose(suite: str, effects: Mapping[str, Effect]) -> Choice | None:
     whole = [path for path, effect in effects.items() if effect.is_everything or suite in effect.suites]
     played = [path for path, effect in effects.items() if suite in effect.players and (ROOT / path).exists()]
     if whole:
-        return Choice(suite, next(form for form in ("ci", "run", "long") if has_form(suite, form)), [], whole)
+        form = next((form for form in ("ci", "run", "long") if has_form(suite, form)), None)
+        return Choice(suite, form or refuse(f"no line of scripts/suites/{suite} begins with run()"), [], whole)
+    if short := [path for path, effect in effects.items() if suite in effect.short_suites]:
+        return Choice(suite, "run", [], short)
     if played:
         return Choice(suite, "run_files", [str(ROOT / path) for path in played], played)
     if suite == "rust" and (causes := [path for path, effect in effects.items() if effect.rust_tests]):
@@ -91,6 +98,7 @@ def explain(base: str, effects: Mapping[str, Effect], choices: list[Choice], inp
     yield f"{count} from {(git('log', '-1', '--format=%h (%s)', base) or base).strip()}."
     if unknown := [path for path, effect in effects.items() if not effect.is_known]:
         yield f"Everything runs, because scripts/lib/inputs.toml does not name {short_list(unknown)}."
+        yield "Name such a file there, or let git ignore it."
     running = [choice for choice in choices if choice.form != "long"]
     yield "These suites run, because of these files:" if running else "No suite needs to run."
     for choice in running:
@@ -114,6 +122,8 @@ def main(name: str | None = None) -> None:
         inputs = Inputs()
     except subprocess.CalledProcessError:
         refuse("cargo cannot read the workspace; see above")
+    except (tomllib.TOMLDecodeError, TypeError) as error:
+        refuse(f"scripts/lib/inputs.toml is not valid: {error}")
     effects = {path: inputs.effect(path, is_help_text(path, base)) for path in paths}
     # From the folder, so that a new suite runs before inputs.toml names it.
     suites = sorted(file.name for file in (ROOT / "scripts/suites").iterdir() if not inputs.is_build(file.name))

@@ -5,8 +5,10 @@
 CHOSEN=()
 # For each of them, the function that it runs, and that function's arguments, one a line.
 declare -A FORMS=() ARGUMENTS=()
-# What failed last: its level, then one line SUITE<tab>FORM<tab>ARGUMENT for each argument.
+# What failed last: a line with the run's level and mode, then one line SUITE<tab>FORM<tab>ARGUMENT for each argument.
 LAST_FAILURES=$WORK/failed
+# The mode of the run that --failed repeats, and whether this run has written that file.
+FAILED_MODE='' HAS_RECORDED=no
 
 # defines SUITE FUNCTION
 defines() { grep -q "^$2()" "scripts/suites/$1"; }
@@ -76,7 +78,7 @@ choose_named() {
       continue
     fi
     path=$(cd "$CALLED_FROM" && realpath -e -- "$word" 2>/dev/null) ||
-      die "no suite and no file $word; suites are: $(all_suites | sort | xargs)"
+      die "no suite and no file $word. --quick $word would test a crate; suites are: $(all_suites | sort | xargs)"
     if [[ -z $name ]] || ! defines "$name" run_files; then
       die "name a suite before $word that plays files, as in: scripts/test nights $word"
     fi
@@ -84,7 +86,12 @@ choose_named() {
   done
 }
 
-runs_with_cargo_alone() { [[ -f scripts/suites/$1 ]] && ! defines "$1" needs; }
+# names_suites WORD...: whether the words after --quick mean suites. Of a crate and a suite with one name, they mean the
+# suite only if a file follows.
+names_suites() {
+  [[ -f scripts/suites/$1 ]] && ! defines "$1" needs || return 1
+  [[ ! -d crates/apelora-$1 ]] || (cd "$CALLED_FROM" && [[ -e ${2:-} ]])
+}
 
 # choose_crate CRATE [FILTER]: the name may be short, or the crate's folder.
 choose_crate() {
@@ -96,7 +103,7 @@ choose_crate() {
     die "no crate $1; crates are: $(cd crates && echo * | sed 's/apelora-//g')"
   fi
   [[ $# -le 2 ]] || die "--quick takes one crate and one filter, as in: scripts/test --quick fencing guards::"
-  [[ ${2:-} =~ ^[A-Za-z0-9_:]*$ ]] || die "a filter is a part of the tests' names, such as guards::, and $2 is none"
+  [[ ${2:-} =~ ^[A-Za-z0-9_:]*$ ]] || die "a filter is a part of the tests' names, such as guards::, and '$2' is none"
   if has_simulations "$crate" && [[ ${2:-} =~ (^|::)(night|exhaustive)(::|$) ]]; then
     choose simulation run_tests "$crate $2"
   else
@@ -126,19 +133,22 @@ choose_changed() {
 choose_failed() {
   local name form argument
   [[ $# = 0 ]] || die "--failed takes no names"
-  [[ -s $LAST_FAILURES ]] || { echo "No failure is on record in this checkout." && return; }
-  {
-    read -r LEVEL
+  [[ ! -s $LAST_FAILURES ]] || {
+    read -r LEVEL FAILED_MODE
     while IFS=$'\t' read -r name form argument; do
       [[ ! -f scripts/suites/$name ]] || choose "$name" "$form" "$argument"
     done
   } <"$LAST_FAILURES"
+  [[ ${#CHOSEN[@]} -gt 0 ]] || echo "No failure is on record in this checkout."
 }
 
 # remember_failure SUITE: for --failed. The first failure of a run replaces those of earlier runs.
 remember_failure() {
   local name=$1 form=${FORMS[$1]} arguments=${ARGUMENTS[$1]:-} tests argument
-  [[ $HAS_FAILED = yes ]] || echo "$LEVEL" >"$LAST_FAILURES"
+  # A mistyped filter, or a test that was renamed since it failed.
+  [[ $form != run_tests && $form != repeat ]] || ! grep -qF "$NO_SUCH_TEST" "$WORK/results/$name" || return 0
+  [[ $HAS_RECORDED = yes ]] || echo "$LEVEL ${FAILED_MODE:-$MODE}" >"$LAST_FAILURES"
+  HAS_RECORDED=yes
   tests=$(awk -F '\t' '$1 == "failed" { print $2 }' "$WORK/results/$name")
   # Files of the caller's choice are played again as they were named, and so is a suite that failed as a whole.
   if defines "$name" repeat && [[ $form != run_files ]] && ! grep -q '^suite ' <<<"$tests"; then
@@ -149,11 +159,21 @@ remember_failure() {
   done <<<"${arguments%$'\n'}" >>"$LAST_FAILURES"
 }
 
+# Says what is left to do after the run.
+close_record() {
+  if [[ $HAS_RECORDED = yes ]]; then
+    echo "scripts/test --failed repeats what failed"
+  elif [[ $MODE = failed ]]; then
+    rm -f "$LAST_FAILURES"
+    [[ $FAILED_MODE != changed ]] || echo "--changed had stopped at this failure; run it again for the other suites"
+  fi
+}
+
 print_choice() {
   local name arguments
   for name in "${CHOSEN[@]}"; do
     arguments=${ARGUMENTS[$name]:-}
     arguments=${arguments%$'\n'}
-    echo "$name ${FORMS[$name]}${arguments:+: ${arguments//$'\n'/, }}"
+    [[ $LEVEL = quick ]] && defines "$name" needs || echo "$name ${FORMS[$name]}${arguments:+: ${arguments//$'\n'/, }}"
   done
 }

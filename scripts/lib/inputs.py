@@ -23,6 +23,7 @@ class Suite:
     paths: list[str] = dataclasses.field(default_factory=list)
     crates: list[str] = dataclasses.field(default_factory=list)
     commands: list[str] = dataclasses.field(default_factory=list)
+    short: list[str] = dataclasses.field(default_factory=list)
     plays: list[str] = dataclasses.field(default_factory=list)
     also: str | None = None
 
@@ -34,6 +35,7 @@ class Effect:
     is_known: bool
     is_everything: bool = False
     suites: set[str] = dataclasses.field(default_factory=set)
+    short_suites: set[str] = dataclasses.field(default_factory=set)
     # The suites that need to play only this file.
     players: set[str] = dataclasses.field(default_factory=set)
     # Each is "CRATE [FILTER]".
@@ -74,13 +76,15 @@ class Inputs:
                 effect.suites.add(name)
             elif matches(path, suite.plays):
                 effect.players.add(name)
-        effect.suites |= {name for name in [*self.suites, *self.table["lints"]] if path == f"scripts/suites/{name}"}
+        if path.startswith("scripts/suites/"):
+            effect.suites.add(path.removeprefix("scripts/suites/"))
         effect.rust_tests = self.rust_tests(path, source_of)
         effect.is_known = bool(
             effect.suites or effect.players or effect.rust_tests or matches(path, self.table["nothing"])
         )
         effect.is_everything = not effect.is_known
         effect.suites |= {name for name, paths in self.table["lints"].items() if matches(path, paths)}
+        effect.short_suites = {name for name, suite in self.suites.items() if matches(path, suite.short)}
         return effect
 
     def is_build(self, suite: str) -> bool:

@@ -14,6 +14,8 @@ leave_the_network() {
     PATH=$PATH:/usr/sbin:/sbin ip link set lo up
   elif [[ $(id -u) = 0 ]] && unshare --net true 2>/dev/null && { [[ $MODE != quick ]] || is_there ip; }; then
     need_program ip iproute2
+    # rustup may have to fetch the toolchain.
+    cargo --version >/dev/null
     exec {machine}</proc/self/ns/net
     local script=$PWD/scripts/test
     cd "$CALLED_FROM" && APELORA_TEST_NETWORK=/proc/$$/fd/$machine exec unshare --net "$script" "$@"
@@ -31,9 +33,10 @@ need_nextest() {
 
 begin() {
   mkdir -p "$WORK"
+  [[ -w $WORK ]] || die "$WORK belongs to another user; run the tests as that user, or remove the folder"
   exec {LOCK}>"$WORK/lock"
   flock -n "$LOCK" || die "another scripts/test runs in this checkout; wait until it has ended"
-  rm -rf "$WORK/results" "$WORK/log" "$WORK/totals" "$WORK/skipped"
+  rm -rf "$WORK/results" "$WORK/log" "$WORK/totals"
   mkdir -p "$WORK/results" "$WORK/log"
   SHARED=$(mktemp -d /tmp/apelora-shared.XXXXXX)
   export SHARED
@@ -73,7 +76,9 @@ run_chosen() {
   local name
   WAITING=("${CHOSEN[@]}")
   # These build only what they need, and find most faults.
-  if [[ $MODE = changed && -n ${FORMS[rust]:-} ]]; then run_in_view rust; fi
+  for name in rust simulation; do
+    if [[ $MODE = changed && -n ${FORMS[$name]:-} ]] && ! must_stop; then run_in_view "$name"; fi
+  done
   build_for_waiting_suites
   if [[ ${#WAITING[@]} = 1 ]] && ! must_stop; then run_in_view "${WAITING[0]}"; fi
   until must_stop || [[ $((${#WAITING[@]} + ${#RUNNING[@]})) = 0 ]]; do
@@ -164,6 +169,7 @@ start_suite() {
   mapfile -t arguments < <(printf '%s' "${ARGUMENTS[$name]:-}")
   : "${FORMS[$name]:=run}"
   command=(bash scripts/lib/run-suite "$name" "${FORMS[$name]}" "${arguments[@]}")
+  ! is_marked "$name" online || command=("$ONLINE" "${command[@]}")
   # Both are read before the suite has written anything.
   : >"$WORK/results/$name"
   : >"$WORK/log/$name"

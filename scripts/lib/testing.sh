@@ -29,6 +29,7 @@ NO_PUBLISHED_ANSWERS="the published BMC and MAAS answers are not in ../shared/co
 NO_NTFY="ntfy needs micromamba and conda-forge"
 # Why the tests on MySQL are skipped, which is allowed at every level: Debian has no MySQL.
 NO_MYSQL="MySQL needs micromamba and conda-forge"
+NO_SUCH_TEST="no test has such a name"
 
 die() { printf 'scripts/test: %s\n' "$*" >&2; exit 2; }
 say() { printf '\n== %s\n' "$*"; }
@@ -285,7 +286,7 @@ nextest() {
   rm -f "$report"
   cargo nextest run --locked --tool-config-file "apelora:$config" "$@" || status=$?
   if ! grep -qs '<testcase ' "$report"; then
-    result failed "suite $SUITE" "$([[ $status = 4 ]] && echo "no test has such a name" || echo "its tests do not build")"
+    result failed "suite $SUITE" "$([[ $status = 4 ]] && echo "$NO_SUCH_TEST" || echo "its tests do not build")"
     return 1
   fi
   # One testcase element a line; a failed one holds a failure or error element.

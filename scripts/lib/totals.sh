@@ -89,9 +89,9 @@ print_totals() {
   passed=$(grep -c $'^passed\t' "$all" || true)
   failed=$(grep -c $'^failed\t' "$all" || true)
   skipped=$(grep -c $'^skipped\t' "$all" || true)
-  say "the ten slowest tests"
   # Reads to the end: `head` would end `sort` with a signal, and with it this script.
-  sort -t $'\t' -k 4,4nr "$all" | awk -F '\t' 'NR <= 10 && $4 { printf "%7.1f s  %s\n", $4, $2 }'
+  sort -t $'\t' -k 4,4nr "$all" | awk -F '\t' 'NR == 1 && $4 { print "\n== the slowest tests" }
+    NR <= 10 && $4 { printf "%7.1f s  %s\n", $4, $2 }'
   say "the time of each suite, in minutes"
   printf '%7s %7s %10s  %s\n' began took processor suite
   printf '%s\n' "${TIMES[@]}"
@@ -99,8 +99,7 @@ print_totals() {
   awk -F '\t' '$1 == "skipped" { print "skipped: " $2 ": " $3 }' "$all"
   awk -F '\t' '$1 == "failed" { print "failed: " $2 ($3 ? ": " $3 : "") }' "$all"
   [[ ${#NOT_RUN[@]} = 0 ]] || echo "not run, because of the failure: ${NOT_RUN[*]}"
-  [[ $HAS_FAILED = no ]] || echo "scripts/test --failed repeats what failed"
-  [[ $MODE != failed || $HAS_FAILED = yes ]] || rm -f "$LAST_FAILURES"
+  close_record
   printf '%d tests run in %d min %d s\n' "$((passed + failed))" "$((SECONDS / 60))" "$((SECONDS % 60))"
   printf 'totals: %d passed, %d failed, %d skipped\n' "$passed" "$failed" "$skipped"
   echo "$passed $failed" >"$WORK/totals"

@@ -14,7 +14,7 @@ HOST=(systemd systemd-sysv dbus iproute2 nftables ca-certificates openssh-server
 DATABASE=(mariadb-server mariadb-backup galera-4 socat)
 
 die() { echo "debian.sh: $*" >&2; exit 1; }
-# All that it runs installs packages.
+# With the machine's network, because these commands download.
 logged() { "$(dirname "$0")/online" "$@" >>"$LOG" 2>&1 || { tail -n 20 "$LOG" >&2; die "$1 failed; see $LOG"; }; }
 
 # apt_in ROOT ARGUMENT...

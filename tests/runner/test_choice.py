@@ -27,7 +27,7 @@ def chosen(checkout, *arguments):
 def test_a_page_of_the_manual_runs_only_the_tests_that_read_it(checkout):
     checkout.append("docs/holds.md")
     suites = chosen(checkout, "--changed")
-    assert list(suites) == ["rust"] and "apelora documents::" in suites["rust"]
+    assert list(suites) == ["rust", "runner"] and "apelora documents::" in suites["rust"]
     assert "apelora-store" not in suites["rust"]
 
 
@@ -57,31 +57,32 @@ def test_a_crate_of_the_worker_runs_no_suite_of_ironic(checkout):
 
 def test_a_rust_test_runs_only_its_crate(checkout):
     checkout.append("crates/apelora-fencing/tests/it/guards.rs")
-    assert chosen(checkout, "--changed") == {"lint-rust": "run", "rust": "run_tests: apelora-fencing"}
+    assert chosen(checkout, "--changed") == {"lint-rust": "run", "rust": "run_tests: apelora-fencing", "runner": "run"}
 
 
 def test_a_command_runs_the_suites_that_call_it_or_a_command_that_uses_it(checkout):
     checkout.append("crates/apelora/src/commands/availability.rs")
-    assert chosen(checkout, "--changed").keys() == {"lint-rust", "released", "rust", "without-demo"}
+    assert chosen(checkout, "--changed").keys() == {"lint-rust", "released", "runner", "rust", "without-demo"}
     checkout.append("crates/apelora/src/commands/maintenance_add.rs")
     assert "beside-ironic" in chosen(checkout, "--changed")
 
 
 def test_help_text_runs_no_lab_but_an_argument_does(checkout):
     checkout.append("crates/apelora/src/cli/status.rs", "/// Other words\n")
-    assert chosen(checkout, "--changed").keys() == {"lint-rust", "released", "rust", "without-demo"}
+    assert chosen(checkout, "--changed").keys() == {"lint-rust", "released", "runner", "rust", "without-demo"}
     checkout.append("crates/apelora/src/cli/status.rs", "struct Other;\n")
     assert {"nights", "protect"} <= chosen(checkout, "--changed").keys()
 
 
 def test_a_python_module_runs_the_suites_that_import_it(checkout):
     checkout.append("tests/e2e/valve_sender.py")
-    assert chosen(checkout, "--changed").keys() == {"lint-scripts", "valve"}
+    assert chosen(checkout, "--changed").keys() == {"lint-scripts", "runner", "valve"}
 
 
 def test_a_night_is_played_alone_unless_its_player_has_changed(checkout):
     checkout.append("tests/nights/gap.txt")
     assert chosen(checkout, "--changed")["nights"] == f"run_files: {checkout.folder}/tests/nights/gap.txt"
+    assert chosen(checkout, "--changed")["simulation"] == "run"
     checkout.append("crates/apelora/tests/it/nights/play.rs")
     assert chosen(checkout, "--changed")["nights"] == "run"
 
@@ -102,6 +103,15 @@ def test_commits_since_the_base_count_and_so_do_both_names_of_a_moved_file(check
     assert "git knows no commit nope" in checkout.test("--list", "--changed", "nope", code=2).stderr
 
 
+def test_newer_commits_of_the_base_do_not_count(checkout):
+    checkout.append("docs/grafana.json")
+    checkout.commit()
+    newer = checkout.git("rev-parse", "HEAD")
+    checkout.git("reset", "--quiet", "--hard", "HEAD~1")
+    checkout.append("scripts/suites/new", "run() { true; }\n")
+    assert chosen(checkout, "--changed", newer).keys() == {"lint-scripts", "new", "runner"}
+
+
 def test_ci_has_the_real_systems_and_the_lints(checkout):
     suites = chosen(checkout, "--ci").keys()
     assert {"incus", "protect", "beside-ironic", "valve", "rust", "simulation"} <= suites
@@ -113,5 +123,7 @@ def test_quick_takes_a_crate_and_a_filter(checkout):
     assert chosen(checkout, "--quick", "crates/apelora-worker/") == {"rust": "run_tests: apelora-worker"}
     assert chosen(checkout, "--quick", "worker") == {"rust": "run_tests: apelora-worker"}
     assert chosen(checkout, "--quick", "fencing", "night::") == {"simulation": "run_tests: apelora-fencing night::"}
+    assert chosen(checkout, "--quick", "nights") == {"rust": "run_tests: apelora-nights"}
+    assert list(chosen(checkout, "--quick", "nights", str(checkout.folder / "tests/nights"))) == ["nights"]
     assert chosen(checkout, "--quick", "rust") == {"rust": "run"}
     assert "crates are: apelora api" in checkout.test("--list", "--quick", "nope", code=2).stderr

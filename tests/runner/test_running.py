@@ -2,6 +2,7 @@
 
 import os
 import re
+import subprocess
 
 import pytest
 from checkout import Checkout, tracked_files
@@ -79,6 +80,15 @@ def test_failed_gives_a_suite_the_names_of_its_failed_tests(site):
     assert site.test("--failed").stdout.endswith("totals: 2 passed, 0 failed, 0 skipped\n")
 
 
+def test_a_mistyped_filter_fails_and_leaves_the_record_as_it_is(site):
+    site.suite("rust standalone", more='run_tests() { result failed "suite rust" "$NO_SUCH_TEST"; }')
+    site.append("crates/apelora-text/Cargo.toml")
+    site.append("broken-rust")
+    site.test("rust", code=1)
+    site.test("--quick", "text", "typo", code=1)
+    assert site.test("--failed", "--list").stdout == "rust run\n"
+
+
 def test_a_skip_without_an_allowed_reason_fails(site):
     site.suite("one standalone", 'result skipped a "no time"; result skipped b "real hardware not given"')
     said = site.test("one", code=1).stdout
@@ -99,6 +109,9 @@ def test_changed_stops_at_the_first_failure(site):
     site.append("broken-rust")
     assert "not run, because of the failure: one" in site.test("--changed", code=1).stdout
     assert site.events() == ["+rust", "-rust"]
+    site.test("--failed", code=1)
+    (site.folder / "broken-rust").unlink()
+    assert "run it again for the other suites" in site.test("--failed").stdout
 
 
 def test_only_the_background_runs_beside_a_suite_that_is_alone(site):
@@ -121,17 +134,18 @@ def test_a_suite_that_waits_for_its_turn_lets_the_next_one_pass(site):
 
 
 def test_suites_have_only_a_loopback_device_except_while_they_install(site):
-    if not site.environment.pop("APELORA_TEST_NETWORK", None):
-        # scripts/test could not make a namespace here, so it must say so.
+    site.environment.pop("APELORA_TEST_NETWORK", None)
+    if os.geteuid() != 0 or subprocess.run(["unshare", "--net", "true"], check=False).returncode != 0:
         site.suite("one standalone")
         assert "the tests run in this machine's network" in site.test("one").stdout
         return
     namespace = "readlink /proc/self/ns/net"
     site.suite("one standalone", f"cat /proc/net/dev >devices; {namespace} >own; online {namespace} >online")
-    site.test("one")
+    site.suite("hardware standalone online", f"{namespace} >hardware")
+    site.test("one", "hardware")
     caller = os.readlink("/proc/self/ns/net")
-    own, online = ((site.folder / name).read_text().strip() for name in ("own", "online"))
-    assert own != caller == online
+    own, online, hardware = ((site.folder / name).read_text().strip() for name in ("own", "online", "hardware"))
+    assert own != caller == online == hardware
     # A kernel with tunnel modules gives each namespace their idle devices too.
     devices = re.findall(r"^ *(\w+):", (site.folder / "devices").read_text(), re.MULTILINE)
     assert [name for name in devices if not re.fullmatch(r"(tunl|sit|gre|erspan|ip6|ip_vti)\w*0", name)] == ["lo"]
