@@ -13,6 +13,7 @@ use crate::limits::Limits;
 use crate::power_off::retries::Attempts;
 use crate::proof::{PowerState, Reading};
 use crate::reason::ReasonCode;
+use crate::stored_rows::ValveSign;
 use crate::supervisor::cut_off::BarOfProof;
 use crate::supervisor::history::History;
 use crate::time::BootTime;
@@ -41,8 +42,8 @@ pub(crate) struct TrackedMember {
     pub(crate) attempts: Attempts,
     /// Until when no bar may begin, because one has failed.
     pub(crate) bar_paused_until: Option<BootTime>,
-    /// When the promises for the member's network lease ran out, unless its agent has reported since.
-    pub(crate) lease_ended_at: Option<BootTime>,
+    /// The newest sign about its valve, and the time that the sign's age refers to.
+    pub(crate) valve_sign: Option<(BootTime, ValveSign)>,
     /// Since when its lease agent has answered no round. It is for display only.
     pub(crate) agent_silent_since: Option<BootTime>,
     /// The bar that belongs to the member's proof.

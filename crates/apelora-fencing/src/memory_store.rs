@@ -14,9 +14,9 @@ use crate::bmc_map::MapSha;
 use crate::identity::{OwnUuid, SystemUuid};
 use crate::ids::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId};
 use crate::limits::Limits;
-use crate::proof_kind::ProofKind;
+use crate::proof_kind::{LeaseRule, ProofKind};
 use crate::reason::ReasonCode;
-use crate::stored_rows::{Boot, BootSign, OpenRecord, RecordStatus, SendRow, StoredState};
+use crate::stored_rows::{Boot, BootSign, OpenRecord, RecordStatus, SendRow, StoredState, ValveSign};
 use crate::write::{
     AuditAction, AuditRow, AuditedRefusal, Check, CheckFinding, CommitError, Committed, Contradiction,
     FinalRecord, Intent, LockTakeover, Means, NewProof, Observation, ObservedMember, RecordOutcome,
@@ -218,6 +218,7 @@ impl MemoryStore {
         let result = match write {
             Write::Observed(observations) => self.store_observations(now, observations, &mut audit_rows),
             Write::BootSigns(signs) => self.store_boot_signs(now, signs),
+            Write::ValveSigns(signs) => self.store_valve_signs(now, signs),
             Write::NodeBindings(nodes) => self.bind_nodes(nodes),
             Write::EndShutdownLock { member, age } => {
                 if let Some(row) = self.members.get_mut(member) {
@@ -269,6 +270,15 @@ impl MemoryStore {
         for (member, sign) in signs {
             if let Some(row) = self.members.get_mut(member).filter(|row| !row.online) {
                 row.boot = row.boot.after(*sign, now);
+            }
+        }
+        Ok(Committed::Done)
+    }
+
+    fn store_valve_signs(&mut self, now: DbTime, signs: &[(MemberName, ValveSign)]) -> CommitResult {
+        for (member, sign) in signs {
+            if let Some(row) = self.members.get_mut(member) {
+                row.valve_sign = sign.relative_to(now);
             }
         }
         Ok(Committed::Done)
@@ -579,6 +589,7 @@ impl MemoryStore {
             Contradiction::Reads(_) if proof.kind.rules().outlasts_power_on => false,
             Contradiction::Reads(_) => proof.kind.rules().includes_off_reading || row.boot.was_off(),
             Contradiction::NewBoot => true,
+            Contradiction::NoValve => proof.kind.rules().network_lease == LeaseRule::IsBar,
             Contradiction::FellSilent(_) => proof.kind.rules().may_hit_another_server,
         };
         if !is_contradicted {
@@ -594,6 +605,7 @@ impl MemoryStore {
                 row.boot = Boot::Since(now);
                 ReasonCode::NewBoot
             }
+            Contradiction::NoValve => ReasonCode::OutlivedLease,
             Contradiction::FellSilent(_) => ReasonCode::AnotherFellSilent,
         };
         audit_rows

@@ -66,7 +66,7 @@ pub struct BarFacts {
     pub armed_boot: Option<u64>,
     /// Whether a majority has barred its newest boot.
     pub is_barred: bool,
-    /// Whether the cluster has had a heartbeat from it after its lease had ended, so that it has no valve.
+    /// Whether no renewal of its lease is known, or it has lived on after the last one, so that it may have no valve.
     pub has_outlived_lease: bool,
     /// Whether an instance would restart elsewhere.
     pub restarts: bool,
@@ -96,7 +96,10 @@ impl BarFacts {
         let conditions = [
             (self.is_dry_run, ReasonCode::DryRun),
             (!self.is_known_to_all, ReasonCode::OlderProgram),
-            (self.has_outlived_lease, ReasonCode::OutlivedLease),
+            (
+                self.has_outlived_lease && (self.is_barred || self.armed_boot.is_some()),
+                ReasonCode::OutlivedLease,
+            ),
             (self.armed_boot.is_none(), ReasonCode::NotArmed),
             (!self.restarts, ReasonCode::NothingToRestart),
             (self.earlier_send.is_some_and(|age| age < loop_guard), ReasonCode::PoweredOffRecently),

@@ -166,7 +166,7 @@ reasons! {
         "No majority of the members reports timed promises to this one, so its network lease proves nothing.",
         "`apelora network-lease show` says which agents answer. If the member is off, confirm it by hand.";
     OutlivedLease, "outlived_lease", Guard,
-        "The member has answered the cluster after its network lease had ended, so it has no valve.",
+        "The member has lived on after the last known renewal of its network lease, so it may have no valve.",
         "If it is off, confirm it by hand. Once it is back, see that `apelora-lease.service` runs there.";
 
     BarUnconfirmed, "bar_unconfirmed", Protocol,

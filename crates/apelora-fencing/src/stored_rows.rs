@@ -136,6 +136,37 @@ impl DoubleRun {
     }
 }
 
+/// The newest sign of whether a member has a valve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ValveSign {
+    /// When it was given, as a timestamp or as an age.
+    pub time: Duration,
+    /// Whether it shows a life without a known valve. Otherwise it is a renewal of the network lease.
+    pub is_missing: bool,
+}
+
+impl ValveSign {
+    /// A renewal behind a valve.
+    pub const fn renewed(time: Duration) -> Self {
+        Self { time, is_missing: false }
+    }
+
+    /// A boot, a heartbeat after the end of the lease, or an agent's word that it has no valve.
+    pub const fn missing(time: Duration) -> Self {
+        Self { time, is_missing: true }
+    }
+
+    /// Adds `passed` to its age.
+    pub(crate) fn older_by(self, passed: Duration) -> Self {
+        Self { time: self.time + passed, ..self }
+    }
+
+    /// Converts a timestamp to an age, or back. A renewal in the future is dropped: the clock was set back.
+    pub(crate) fn relative_to(self, now: Duration) -> Option<Self> {
+        (self.is_missing || self.time <= now).then(|| Self { time: now.saturating_sub(self.time), ..self })
+    }
+}
+
 /// Whether a member that is not Online may be booting.
 ///
 /// A booting server looks like a hung server: both are silent while their BMC reads On. A member counts as
@@ -288,6 +319,8 @@ pub struct MemberColumns<P> {
     pub heartbeat: Option<HeartbeatTime>,
     /// Whether the member may be booting, and since when.
     pub boot: Boot<Duration>,
+    /// The newest sign of whether it has a valve. A bar proves nothing without a renewal.
+    pub valve_sign: Option<ValveSign>,
     /// The node that the BMC map assigns to the member.
     ///
     /// While the member has a power lock, it keeps its current node even if the map names a different one.

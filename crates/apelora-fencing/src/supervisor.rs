@@ -17,6 +17,7 @@ mod shutdown;
 #[cfg(test)]
 #[cfg(feature = "simulation")]
 pub(crate) mod tests;
+mod valve_signs;
 mod wrong_server;
 
 use std::collections::BTreeMap;

@@ -24,7 +24,7 @@ use crate::proof::{PermitRequest, PowerOffProof, PowerState, SendAnswer};
 use crate::proof_kind::ProofKind;
 use crate::reason::ReasonCode;
 use crate::storage_lease::{LeaseDeadProof, RecordedLease};
-use crate::stored_rows::{BootSign, DoubleRun, RecordStatus};
+use crate::stored_rows::{BootSign, DoubleRun, RecordStatus, ValveSign};
 
 /// One transaction of the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -44,6 +44,8 @@ pub enum Write {
     Observed(Vec<Observation>),
     /// Stores signs that members may be booting. The write skips members that the database marks as Online.
     BootSigns(Vec<(MemberName, BootSign)>),
+    /// Stores the newest sign about each member's valve, with its age. Unknown members are skipped.
+    ValveSigns(Vec<(MemberName, ValveSign)>),
     /// Stores which node the BMC map assigns to each member.
     ///
     /// Members that are not in the database are skipped.
@@ -460,6 +462,8 @@ pub enum Contradiction {
     FellSilent(MemberName),
     /// The member's agent has asked for promises in a new boot.
     NewBoot,
+    /// The member has lived on without a valve, so its bar stops nothing.
+    NoValve,
 }
 
 /// The result of one periodic BMC check.

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use crate::event::Effect;
 use crate::ids::{ClusterId, MemberName, Ticket};
-use crate::stored_rows::BootSign;
+use crate::stored_rows::{BootSign, ValveSign};
 use crate::time::BootTime;
 use crate::write::{
     AuditedRefusal, Check, CommitError, Committed, Intent, NewProof, Observation, ObservedMember, Withdrawal,
@@ -43,6 +43,8 @@ pub(crate) struct PendingWrites {
     /// The pending intent and its deadline. After the deadline, the data that justified the intent is too
     /// old.
     pub(crate) intent: Option<(Intent, BootTime)>,
+    /// The signs about valves that are newer than the stored ones, and the time that their ages refer to.
+    pub(crate) valve_signs: Option<(BootTime, Vec<(MemberName, ValveSign)>)>,
     /// Results of the periodic BMC checks.
     pub(crate) checks: Vec<Check>,
     /// Refused power-offs that must be written to the audit trail.
@@ -86,7 +88,7 @@ impl WriteQueue {
 
     /// Puts a failed write back into the queue, unless it is retried elsewhere.
     ///
-    /// The next pass retries refusals, intents, bindings, ends of shutdown locks and `Away` observations.
+    /// The next pass retries refusals, intents, bindings, ends of shutdown locks, signs about valves and `Away` observations.
     /// The `PowerOff` state machine retries the writes to its fence record.
     fn requeue(&mut self, write: &Write) {
         match write {
@@ -191,6 +193,10 @@ impl PendingWrites {
         }
         if let Some((member, age)) = self.shutdown_ends.pop_first() {
             return Some(Write::EndShutdownLock { member, age });
+        }
+        if let Some((at, signs)) = self.valve_signs.take() {
+            let aged = signs.into_iter().map(|(member, sign)| (member, sign.older_by(now.since(at))));
+            return Some(Write::ValveSigns(aged.collect()));
         }
         if !self.checks.is_empty() {
             return Some(Write::Checked(std::mem::take(&mut self.checks)));

@@ -140,7 +140,7 @@ pub struct Report {
     pub is_wished_armed: bool,
     /// Why its member must not arm, as a clause with the remedy.
     pub hindrance: Option<String>,
-    /// Its records, by seat. The one for its own seat means nothing.
+    /// Its records, by seat. The one for its own seat has the agent's age as that of the last promise.
     pub peers: Vec<Record>,
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::message::{Order, Record};
 use crate::roster::peers_for_proof;
-use crate::{Phase, Report, Roster, SILENCE, Seat, WAIT};
+use crate::{Phase, Report, Roster, SILENCE, Seat, Valve, WAIT};
 
 /// The agents' answers to one request that went to all of them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -151,9 +151,29 @@ impl Round {
         barring.count() >= self.majority()
     }
 
-    /// The age of the youngest promise to the member.
-    pub fn last_promise(&self, member: &str) -> Option<Duration> {
-        self.records(member).map(|(_, record)| record.promised()).min()
+    /// The age of the youngest timed promise to the member's newest boot, which asks for those only behind a valve.
+    ///
+    /// A peer that has restarted reports its own age in place of the promise's, so that does not count.
+    pub fn last_renewal(&self, member: &str) -> Option<Duration> {
+        let (seat, boot) = (self.seat(member)?, self.newest_boot(member));
+        let renewal = |(from, (_, report)): (usize, (&str, Option<&Report>))| {
+            let (record, own) = (report?.peers[seat], report?.peers[from]);
+            (record.is_timed && record.boot == boot && record.promised_ms < own.promised_ms)
+                .then(|| record.promised())
+        };
+        self.members().enumerate().filter_map(renewal).min()
+    }
+
+    /// Whether the member's own agent says that it has no valve, although its peers may take it for armed.
+    pub fn lacks_valve(&self, member: &str) -> bool {
+        self.report(member).is_some_and(|report| match report.valve {
+            Valve::NotEnrolled | Valve::OpenedByHand => true,
+            // An old copy of its state has come back, unless the peers have yet to hear of a new boot.
+            Valve::Released => {
+                self.standing(member) != Standing::Released && report.quote.boot <= self.newest_boot(member)
+            }
+            Valve::Open | Valve::Releasing | Valve::Closed | Valve::Barred | Valve::HoldsIncus => false,
+        })
     }
 
     /// Whether a majority holds fresh timed promises, so that a failure now would be proven.

@@ -198,7 +198,12 @@ impl Metrics {
     /// Initialises to 0 every time series whose label values are known in advance.
     fn create_series(&self) {
         let outcomes = [RecordOutcome::Success, RecordOutcome::Failed, RecordOutcome::Refused];
-        let withdrawals = [ReasonCode::CameBackOn, ReasonCode::AnotherFellSilent, ReasonCode::NewBoot];
+        let withdrawals = [
+            ReasonCode::CameBackOn,
+            ReasonCode::AnotherFellSilent,
+            ReasonCode::NewBoot,
+            ReasonCode::OutlivedLease,
+        ];
         let refusals: Vec<_> = ReasonCode::ALL.iter().map(|reason| reason.as_str()).collect();
         create_counters(&self.power_offs, "outcome", &outcomes.map(RecordOutcome::as_str));
         create_counters(&self.bars, "outcome", &outcomes.map(RecordOutcome::as_str));

@@ -77,7 +77,7 @@ pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> 
         R::ReadbackTimeout => "the power-off was sent, and its BMC has been unreachable since",
         R::OlderProgram => "a worker or a server is too old for the network lease",
         R::NotArmed => "its network lease is not armed",
-        R::OutlivedLease => "it has gone on sending after its network lease had ended",
+        R::OutlivedLease => "it has lived on after the last known renewal of its network lease",
         R::BarUnconfirmed => "too few members have confirmed that its network lease has ended",
         R::NotOffline
         | R::OfflineTooShort

@@ -103,6 +103,7 @@ impl StoredMember {
             heartbeat: self.heartbeat,
             node: self.node,
             boot: self.boot.map(|at| now.saturating_sub(at)),
+            valve_sign: self.valve_sign.and_then(|sign| sign.relative_to(now)),
         }
     }
 

@@ -110,7 +110,7 @@ impl Supervisor {
             power_off.on_round(&mut cx, (began, round.as_ref()), objection);
         }
         if let Some(round) = &round {
-            self.remember_ended_leases(began, round);
+            self.note_signs_of_round(began, round);
             self.remember_silent_agents(began, round);
         }
         self.agents.latest = Some((began, round.map(Arc::new)));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_lease::{QUOTE_VALID, Round, Standing, Valve, WAIT};
+use apelora_lease::{QUOTE_VALID, Standing};
 
 use crate::cluster_view::{ClusterView, ListedStatus};
 use crate::decision_input::World;
@@ -35,7 +35,7 @@ pub(crate) struct BarOfProof {
 impl Supervisor {
     /// Adds the facts for a bar to each member of `world`, while the lease is on.
     pub(super) fn add_bar_facts(&self, now: BootTime, pass: &Pass, stored: &StoredState, world: &mut World) {
-        let Some(input) = &self.agents.input else { return };
+        let (Some(input), view) = (&self.agents.input, pass.view.as_ref().ok()) else { return };
         for facts in &mut world.members {
             let (name, standing) = (&facts.name, self.standing(now, &facts.name));
             let last_online = stored.members.get(name).and_then(|row| row.last_online);
@@ -51,10 +51,7 @@ impl Supervisor {
                 is_known_to_all: input.is_known_to_all,
                 armed_boot: if let Standing::Armed(boot) = standing { Some(boot) } else { None },
                 is_barred: standing.is_barred(),
-                has_outlived_lease: pass
-                    .view
-                    .as_ref()
-                    .is_ok_and(|view| self.has_outlived_lease(now, view, name)),
+                has_outlived_lease: view.is_none_or(|view| self.has_outlived_lease(now, view, name)),
                 restarts: input.plans.get(name) == Some(&CutOffPlan::Restarts),
                 earlier_send: sends.map(|send| send.age).min(),
                 is_dry_run: self.is_dry_run_with(stored.enabled),
@@ -75,30 +72,9 @@ impl Supervisor {
         Some(round.boot_known_for(member.as_str())? + now.since(began) + AGE_TOLERANCE)
     }
 
-    /// Whether a member that holds no endless promises has answered the cluster after its lease had ended.
-    ///
-    /// It has no valve then: somebody has opened it by hand, or has reinstalled the server.
+    /// Whether the peers may take the member for armed, although nothing shows that it has a valve.
     pub(super) fn has_outlived_lease(&self, now: BootTime, view: &ClusterView, member: &MemberName) -> bool {
-        let ended_at = self.tracker.members.get(member).and_then(|tracked| tracked.lease_ended_at);
-        let heartbeat = view.listed(member).and_then(|listed| listed.heartbeat);
-        let heard_at = heartbeat.map(|heartbeat| view.requested_at().earlier(heartbeat.age));
-        let heard_at = heard_at.or_else(|| self.tracker.members.get(member)?.alive_at);
-        self.standing(now, member) != Standing::Released && ended_at.is_some() && heard_at > ended_at
-    }
-
-    /// Notes when each member's lease has ended, until its own agent reports that it has a valve or needs none.
-    ///
-    /// The peers do not keep that time: an agent that restarts reports a new promise.
-    pub(super) fn remember_ended_leases(&mut self, began: BootTime, round: &Round) {
-        for (name, report) in round.members() {
-            let Some(tracked) = self.tracker.members.get_mut(&MemberName::from(name)) else { continue };
-            if report.is_some_and(|report| report.valve != Valve::OpenedByHand) {
-                tracked.lease_ended_at = None;
-            }
-            let ended_at =
-                round.last_promise(name).and_then(|age| Some(began.earlier(age.checked_sub(WAIT)?)));
-            tracked.lease_ended_at = tracked.lease_ended_at.or(ended_at);
-        }
+        self.standing(now, member) != Standing::Released && !self.has_valve(now, view, member)
     }
 
     /// Whether the member's BMC was asked since the member fell silent, and has given no reading.
@@ -154,7 +130,7 @@ impl Supervisor {
         self.tracker.members.get(member)?.bar.filter(|bar| bar.incarnation == proof.incarnation)
     }
 
-    /// Withdraws each proof whose member has booted since, and prepares the bars that other proofs call for.
+    /// Withdraws each proof that a later life of its member has ended, and prepares the bars that other proofs call for.
     pub(super) fn follow_proofs(&mut self, now: BootTime) {
         self.writes.pending.bars.clear();
         self.forget_ended_proofs();
@@ -166,12 +142,16 @@ impl Supervisor {
             let bar = self.bar_of(&member, &proof);
             let has_booted = bar.is_some_and(|bar| bar.boot < boot)
                 || self.boot_age(now, &member).is_some_and(|age| age < proof.age);
+            let lacks_valve = self.valve_sign(now, &member).is_some_and(|sign| sign.is_missing);
             let is_permitted = bar.is_some_and(|bar| bar.is_permitted);
             // The proof `cut-off` begins no bar. It completes its own if peers that have missed it are needed.
             let may_bar = |boot: u64| bar.map_or(rule != LeaseRule::IsBar, |bar| bar.boot == boot);
             match standing {
                 _ if rule == LeaseRule::Ignores => {}
-                _ if has_booted => self.withdraw_after_boot(member, incarnation),
+                _ if has_booted => self.withdraw(member, incarnation, Contradiction::NewBoot),
+                _ if rule == LeaseRule::IsBar && lacks_valve => {
+                    self.withdraw(member, incarnation, Contradiction::NoValve);
+                }
                 Standing::Barred(_) | Standing::CutOff => {
                     let confirmed_at = bar.and_then(|bar| bar.confirmed_at).or(Some(began));
                     self.tracker.member_mut(&member).bar =
@@ -206,20 +186,19 @@ impl Supervisor {
         }
     }
 
-    fn withdraw_after_boot(&mut self, member: MemberName, incarnation: Incarnation) {
+    fn withdraw(&mut self, member: MemberName, incarnation: Incarnation, contradiction: Contradiction) {
         // Clear the cached proof now, so that no instance is restarted before the next pass.
         if let Some(row) =
             self.latest.as_mut().and_then(|it| Arc::make_mut(it).stored.members.get_mut(&member))
         {
-            (row.proof, row.boot) = (None, Boot::Since(Duration::ZERO));
+            row.proof = None;
+            if contradiction == Contradiction::NewBoot {
+                row.boot = Boot::Since(Duration::ZERO);
+            }
         }
         self.tracker.member_mut(&member).bar = None;
         self.writes.pending.proofs.remove(&member);
-        self.writes.pending.withdrawals.push(Withdrawal {
-            member,
-            incarnation,
-            contradiction: Contradiction::NewBoot,
-        });
+        self.writes.pending.withdrawals.push(Withdrawal { member, incarnation, contradiction });
     }
 
     /// Notes that the database has permitted the bar that follows a proof.

@@ -136,8 +136,12 @@ impl Supervisor {
         // Of checks, only a contradiction changes a row that a pass reads. The others must not discard passes: a new
         // leader stores one every second, and a pass that waits for a silent member takes longer than that.
         let is_unseen_by_passes = result.is_ok()
-            && matches!(&write, Write::Checked(checks)
-                if checks.iter().all(|check| check.finding != CheckFinding::Contradiction));
+            && match &write {
+                Write::Checked(checks) => checks.iter().all(|it| it.finding != CheckFinding::Contradiction),
+                // This leader knows them already.
+                Write::ValveSigns(_) => true,
+                _ => false,
+            };
         if let (Write::Bar { member, incarnation, boot }, Ok(_)) = (&write, &result) {
             self.on_bar_permitted(now, member, (*incarnation, *boot));
         } else if !is_unseen_by_passes {

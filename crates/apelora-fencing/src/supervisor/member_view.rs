@@ -171,7 +171,8 @@ impl<'a> MemberView<'a> {
     /// When the latest round began, if that has found it cut off.
     pub(crate) fn cut_off_at(self, now: BootTime) -> Option<BootTime> {
         let (began, round) = self.supervisor.agents.round(now)?;
-        (round.standing(self.name.as_str()) == Standing::CutOff).then_some(began)
+        let lacks_valve = self.supervisor.valve_sign(now, self.name).is_some_and(|sign| sign.is_missing);
+        (round.standing(self.name.as_str()) == Standing::CutOff && !lacks_valve).then_some(began)
     }
 
     /// The time until which its Incus has waited in its newest boot, if the one before was barred and no person has

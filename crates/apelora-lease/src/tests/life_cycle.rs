@@ -330,3 +330,18 @@ fn a_late_seat_does_not_hide_a_lost_state() {
     cluster.run(2);
     assert_eq!(cluster.report(2).valve, Valve::NotEnrolled);
 }
+
+#[test]
+fn the_restart_of_a_peer_is_no_renewal() {
+    let mut cluster = Cluster::armed(3, 0);
+    cluster.has_database = false;
+    let renewal = |cluster: &mut Cluster| cluster.round(1, &Orders::default()).last_renewal("m0");
+    cluster.power_off(0, 600);
+    cluster.run(100);
+    cluster.members[1].agent = None;
+    cluster.run(2);
+    assert!(renewal(&mut cluster) > Some(secs(90)));
+    cluster.members[2].agent = None;
+    cluster.run(2);
+    assert_eq!(renewal(&mut cluster), None);
+}

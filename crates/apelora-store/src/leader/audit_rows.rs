@@ -323,6 +323,9 @@ pub(super) fn summary(event: &AuditRow) -> String {
         (AuditAction::ProofWithdrawn, Some(ReasonCode::NewBoot)) => {
             format!("{member} has booted since its proof, which does not count any more.")
         }
+        (AuditAction::ProofWithdrawn, Some(ReasonCode::OutlivedLease)) => {
+            format!("{member} does not count as cut off any more. {}", ReasonCode::OutlivedLease.sentence())
+        }
         (AuditAction::BarPermitted, _) => format!(
             "{member} is proven off, so its boot may be barred: if it still runs, it will send nothing, and reboot."
         ),

@@ -51,6 +51,7 @@ impl LeaderWrite for FencingWrite<'_> {
         match self.write {
             Write::Observed(observations) => store_observations(steps, observations).await,
             Write::BootSigns(signs) => change_members(steps, signs.iter().map(|(member, _)| member)).await,
+            Write::ValveSigns(signs) => change_members(steps, signs.iter().map(|(member, _)| member)).await,
             Write::NodeBindings(nodes) => change_members(steps, nodes.iter().map(|(member, _)| member)).await,
             Write::Cluster(id) => store_cluster(steps, id).await,
             Write::Refused(refusals) => audit_refusals(steps, refusals).await,
@@ -267,7 +268,7 @@ async fn store_proof(mut steps: WriteSteps<'_, '_>, new: &NewProof) -> StoreResu
 async fn withdraw_proof(mut steps: WriteSteps<'_, '_>, withdrawal: &Withdrawal) -> StoreResult {
     let other = match &withdrawal.contradiction {
         Contradiction::FellSilent(other) => Some(other),
-        Contradiction::Reads(_) | Contradiction::NewBoot => None,
+        Contradiction::Reads(_) | Contradiction::NewBoot | Contradiction::NoValve => None,
     };
     steps.lock_members([&withdrawal.member].into_iter().chain(other)).await?;
     let committed = steps.apply(None).await?;

@@ -7,7 +7,7 @@ use apelora_fencing::identity::SystemUuid;
 use apelora_fencing::ids::{Incarnation, MemberName};
 use apelora_fencing::memory_store::{self, StoredMember};
 use apelora_fencing::storage_lease::RecordedLease;
-use apelora_fencing::stored_rows::{Boot, DoubleRun};
+use apelora_fencing::stored_rows::{Boot, DoubleRun, ValveSign};
 use sea_query::{Expr, ExprTrait, Query, SelectStatement, SimpleExpr};
 use serde_json::{Value, json};
 use strum::{EnumString, IntoStaticStr};
@@ -20,7 +20,7 @@ use crate::table::CHUNK_SIZE;
 
 const TABLE: &str = "apelora_member";
 
-const COLUMNS: [(&str, CellKind); 20] = [
+const COLUMNS: [(&str, CellKind); 22] = [
     ("member", CellKind::Text),
     ("incarnation", CellKind::Int),
     ("online", CellKind::Bool),
@@ -36,6 +36,8 @@ const COLUMNS: [(&str, CellKind); 20] = [
     ("hardware_answered", CellKind::Bool),
     ("checked_return", CellKind::Int),
     ("double_run", CellKind::Json),
+    ("valve_sign_at", CellKind::Int),
+    ("valve_missing", CellKind::Bool),
     ("fault_incarnation", CellKind::Int),
     ("fault_ref", CellKind::Text),
     ("fault_state", CellKind::Text),
@@ -117,6 +119,8 @@ async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<MemberMap, D
             has_hardware_answer: row.opt_bool().unwrap_or(incarnation.0 > 0),
             checked_return: Incarnation(row.opt_count().unwrap_or_default()),
             double_run: row.opt_text().as_deref().map(parse_double_run).transpose()?,
+            valve_sign: (row.opt_int().zip(row.opt_bool()))
+                .map(|(at, is_missing)| ValveSign { time: DbTime(at).as_duration(), is_missing }),
             ..StoredMember::default()
         };
         let fault = FaultProgress {
@@ -205,7 +209,7 @@ pub(super) async fn with_pending_fault_entry(
 }
 
 /// Converts a member of the in-memory store to column names and values of `apelora_member`.
-fn values(member: &StoredMember) -> [(&'static str, SimpleExpr); 13] {
+fn values(member: &StoredMember) -> [(&'static str, SimpleExpr); 15] {
     [
         ("incarnation", to_i64(member.incarnation.0).into()),
         ("online", member.online.into()),
@@ -220,6 +224,8 @@ fn values(member: &StoredMember) -> [(&'static str, SimpleExpr); 13] {
         ("hardware_answered", member.has_hardware_answer.into()),
         ("checked_return", to_i64(member.checked_return.0).into()),
         ("double_run", member.double_run.as_ref().map(double_run_text).into()),
+        ("valve_sign_at", member.valve_sign.map(|sign| DbTime::from_duration(sign.time).0).into()),
+        ("valve_missing", member.valve_sign.map(|sign| sign.is_missing).into()),
     ]
 }
 

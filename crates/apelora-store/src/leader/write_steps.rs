@@ -347,7 +347,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         let (read, fell_silent) = match contradiction {
             Some(Contradiction::Reads(power)) => (Some(power.as_str()), None),
             Some(Contradiction::FellSilent(other)) => (None, Some(other.as_str())),
-            Some(Contradiction::NewBoot) | None => (None, None),
+            Some(Contradiction::NewBoot | Contradiction::NoValve) | None => (None, None),
         };
         let evidence = json!({
             "proof": latest.map(|p| p.id.to_string()),

@@ -144,6 +144,12 @@ pub(super) fn add_outages(engine: Engine) -> String {
     add_column(engine, "apelora_leader_status", &ColumnDef::nullable("outages", LongText))
 }
 
+/// Returns the statements of migration 20. Both columns are null until a leader has seen a sign.
+pub(super) fn add_valve_signs(engine: Engine) -> Vec<String> {
+    let columns = [ColumnDef::nullable("valve_sign_at", BigInt), ColumnDef::nullable("valve_missing", Bool)];
+    columns.iter().map(|column| add_column(engine, "apelora_member", column)).collect()
+}
+
 /// One row for each running worker, whether or not it leads.
 pub(super) fn worker() -> TableDef {
     let columns = vec![

@@ -166,6 +166,12 @@ pub(super) const MIGRATIONS: &[Migration] = &[
         usable_from: 14,
         statements: |engine| vec![fencing_tables::add_outages(engine)],
     },
+    Migration {
+        version: 20,
+        name: "the newest sign of whether a member has a valve",
+        usable_from: 14,
+        statements: fencing_tables::add_valve_signs,
+    },
 ];
 
 /// The first schema version with the table `node_maintenance`. The migrations before it create Ironic's tables.

@@ -175,6 +175,9 @@ impl fmt::Display for Notice {
                 f,
                 "{member} has booted: its proof no longer counts, and instances that were not moved yet start there."
             ),
+            Self::ProofWithdrawn { member, reason: Some(reason @ ReasonCode::OutlivedLease) } => {
+                write!(f, "{member} no longer counts as cut off. {}", reason.sentence())
+            }
             Self::ProofWithdrawn { member, .. } => write!(
                 f,
                 "{member} was switched on again: it no longer counts as proven off, and instances that were not moved yet start there."

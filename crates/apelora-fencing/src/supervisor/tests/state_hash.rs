@@ -163,7 +163,7 @@ impl Supervisor {
                 swap_suspect,
                 history: _,
                 bar_paused_until: _,
-                lease_ended_at: _,
+                valve_sign: _,
                 bar: _,
                 witness_wait: _,
                 agent_silent_since: _,
@@ -239,7 +239,7 @@ fn hash_write(write: &Write, sink: &mut impl StateSink) {
         Write::BootSigns(signs) => {
             signs.iter().for_each(|(member, sign)| sink.add_for(member, ("boots", sign)));
         }
-        Write::Cluster(_) | Write::NodeBindings(_) => {}
+        Write::Cluster(_) | Write::NodeBindings(_) | Write::ValveSigns(_) => {}
         Write::EndShutdownLock { member, age: _ } => sink.add_for(member, "end shutdown"),
         Write::Intent(intent) => sink.add_for(&intent.member, ("intent", sink.record(intent.record))),
         Write::Permit(request) => sink.add(sink.record(request.record())),
@@ -276,6 +276,7 @@ fn hash_write_queue(
         observed,
         boots,
         bound: _,
+        valve_signs: _,
         shutdown_ends,
         cluster,
         proofs,

@@ -114,6 +114,7 @@ fn kind(write: &Write) -> &'static str {
     match write {
         Write::Observed(_) => "observed",
         Write::BootSigns(_) => "boots",
+        Write::ValveSigns(_) => "valve signs",
         Write::NodeBindings(_) => "bound",
         Write::EndShutdownLock { .. } => "end shutdown",
         Write::Cluster(_) => "cluster",

@@ -7,13 +7,13 @@ use apelora_fencing::ids::{Incarnation, RecordId};
 use apelora_fencing::network_lease::ValveGap;
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::restart_plan::Instance;
-use apelora_fencing::stored_rows::{EvidenceTopic, RecordStatus};
+use apelora_fencing::stored_rows::{EvidenceTopic, RecordStatus, ValveSign};
 use apelora_fencing::worker_report::{REPORT_LIFETIME, WorkerReport};
 use apelora_fencing::write::{
     CommitError, Committed, Contradiction, Evidence, EvidenceKind, FinalRecord, Intent, Means, NewProof,
     ProofSource, RecordOutcome, Withdrawal,
 };
-use apelora_fencing::{OpenEnum, ReasonCode, Write};
+use apelora_fencing::{MemberName, OpenEnum, ReasonCode, Write};
 use apelora_sharing::{Head, HostReport, ListedHost, Role};
 use apelora_store::{AuditRecord, LeaderHandle, Store};
 use serde_json::Value;
@@ -90,6 +90,35 @@ async fn a_bar_gives_its_proof_until_a_new_boot_and_nothing_is_said_to_be_switch
         let fenced = evidence(&rows[1]);
         assert_eq!((&fenced["kind"], &fenced["target"]), (&"cut-off".into(), &"boot 4".into()));
         assert_eq!(rows[1].node_name.as_deref(), Some("a"), "its node has got the fault entry");
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn signs_about_a_valve_are_stored_and_a_missing_one_ends_only_the_proof_cut_off() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let leader = lead(&store).await;
+        fail_member(&leader, "a").await;
+        let stored = async || store.persisted(&config()).await.unwrap().members[&"a".into()].valve_sign;
+        assert_eq!(stored().await, None);
+        for sign in [ValveSign::renewed(secs(600)), ValveSign::missing(secs(60))] {
+            commit(&leader, Write::ValveSigns(vec![("a".into(), sign), ("unknown".into(), sign)])).await;
+            let found = stored().await.unwrap();
+            assert!(found.is_missing == sign.is_missing && (sign.time..2 * sign.time).contains(&found.time));
+        }
+
+        let (member, incarnation) = (MemberName::from("a"), Incarnation(1));
+        let cut_off =
+            NewProof { member: member.clone(), incarnation, source: ProofSource::CutOff { boot: 4 } };
+        let withdrawal = Withdrawal { member, incarnation, contradiction: Contradiction::NoValve };
+        for (proof, left) in [(Write::Proof(cut_off), None), (watched("a", 1), Some(ProofKind::PowerOff))] {
+            commit(&leader, proof).await;
+            commit(&leader, Write::Withdraw(withdrawal.clone())).await;
+            assert_eq!(proof_kind(&store).await, left);
+        }
+        let rows = trail(&store, "a").await;
+        assert!(rows.iter().any(|row| row.summary.starts_with("a does not count as cut off any more.")));
     })
     .await;
 }

@@ -72,8 +72,12 @@ fn armed_round() -> Round {
         peers: vec![record; MEMBERS.len()],
     };
     let mut round = Round::new(&roster);
-    round.add(1, report.clone());
-    round.add(2, report);
+    for seat in [1, 2] {
+        let mut report = report.clone();
+        // The agent is older than its promise.
+        report.peers[usize::from(seat)].promised_ms = 60_000;
+        round.add(seat, report);
+    }
     round
 }
 

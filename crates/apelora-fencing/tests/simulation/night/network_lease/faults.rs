@@ -43,6 +43,10 @@ pub(crate) enum LeaseFault {
     SwitchedOff,
     /// A person runs `network-lease open-valve` on the server.
     OpenedByHand,
+    /// The server gets a new system, and Apelora so long after Incus.
+    Reinstalled(u64),
+    /// The agent's state is deleted.
+    LostState,
 }
 
 impl LeaseFault {
@@ -121,6 +125,8 @@ impl NetworkLease {
             LeaseFault::LeavesRoster => {}
             LeaseFault::SwitchedOff => self.begin_change(night, Vec::new()),
             LeaseFault::OpenedByHand => self.open_by_hand(night, n),
+            LeaseFault::Reinstalled(joins_after) => return self.reinstall(night, n, joins_after),
+            LeaseFault::LostState => self.lose_state(n),
         }
         Vec::new()
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_lease::agent::{Found, Stored};
-use apelora_lease::{Agent, Message, Roster, Seat, Time};
+use apelora_lease::{Agent, Message, Phase, Roster, Seat, Time};
 
 use super::roster_change::{seat_of, server_at};
 
@@ -34,6 +34,8 @@ pub(crate) struct Machine {
     /// The start of the server's boot that the kernel belongs to.
     pub(super) on_at: u64,
     pub(super) dead_until: u64,
+    /// The time until which a new system has no Apelora.
+    pub(super) bare_until: u64,
     pub(super) frozen_until: u64,
     /// How long the agent stays away once it has ended by itself.
     pub(super) stops_for: Option<u64>,
@@ -70,6 +72,7 @@ impl Machine {
             file,
             on_at: 0,
             dead_until: 0,
+            bare_until: 0,
             frozen_until: 0,
             stops_for: None,
             disk_full_until: 0,
@@ -83,7 +86,10 @@ impl Machine {
     /// Starts the kernel of the boot that began at `on_at`. Only the disk is left of the one before.
     pub(super) fn start_kernel(&mut self, now: u64, on_at: u64) {
         let Host { server, rate, disk, .. } = std::mem::take(&mut self.host);
-        let may_incus_run = !disk.as_ref().is_some_and(|stored| stored.is_armed);
+        let may_be_armed = now >= self.bare_until
+            && matches!(self.file.phase, Phase::On | Phase::Releasing)
+            && seat_of(&self.file, server).is_some();
+        let may_incus_run = !disk.as_ref().map_or(may_be_armed, |stored| stored.is_armed);
         self.host = Host { server, rate, kernel_at: now, disk, may_incus_run, ..Host::default() };
         (self.agent, self.on_at, self.frozen_until, self.stops_for) = (None, on_at, 0, None);
     }
@@ -92,7 +98,7 @@ impl Machine {
     pub(super) fn tick(&mut self, now: u64) {
         let (time, seat) = (self.host.time(now), seat_of(&self.file, self.host.server));
         self.host.is_disk_full = now < self.disk_full_until;
-        if self.agent.is_none() && now >= self.dead_until {
+        if self.agent.is_none() && now >= self.dead_until.max(self.bare_until) {
             let found = Found {
                 stored: self.host.disk.clone(),
                 kernel: self.on_at.to_string(),

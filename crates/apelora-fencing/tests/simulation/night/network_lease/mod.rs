@@ -4,6 +4,7 @@
 
 mod faults;
 mod host;
+mod people;
 mod random;
 mod roster_change;
 mod rules;

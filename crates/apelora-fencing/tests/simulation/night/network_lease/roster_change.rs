@@ -57,7 +57,7 @@ pub(super) fn seat_of(roster: &Roster, server: usize) -> Option<Seat> {
 }
 
 /// Whether a proof is being made or used, or that cannot be read.
-fn is_in_recovery(night: &Night) -> bool {
+pub(super) fn is_in_recovery(night: &Night) -> bool {
     !night.db_is_up()
         || night.store.records.iter().any(|record| RecordStatus::is_open(record.status))
         || night.tables.restarts.values().any(|(row, ..)| !row.step.is_final())

@@ -2,6 +2,7 @@
 
 mod boots;
 mod cut_off;
+mod later_life;
 mod leaders;
 mod release;
 mod second_witness;
