@@ -160,6 +160,8 @@ pub enum Unarmed {
     Hindered,
     /// Too few other members could confirm a bar.
     TooFewPeers,
+    /// The same, because the roster names a server that was removed or has lost its state.
+    RosterOutdated,
     /// It is about to arm.
     Arming,
 }
@@ -196,6 +198,9 @@ impl Unarmed {
             Self::Hindered => "a condition on its host does not hold",
             Self::TooFewPeers => {
                 "too few other members answer its agent; look at their agents and at the agents' UDP port"
+            }
+            Self::RosterOutdated => {
+                "the roster names a server that was removed or reinstalled; run `apelora network-lease enable` again"
             }
             Self::Arming => "it is about to arm",
         }

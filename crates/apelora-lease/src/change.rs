@@ -100,15 +100,32 @@ fn silent_or_failed(name: &str, roster: &Roster) -> String {
 }
 
 fn behind(name: &str) -> String {
-    format!("{name} lacks the newest roster: see `apelora host list`")
+    format!(
+        "{name} lacks the newest roster: see `apelora host list`, and start `apelora-agent` there. If it is gone for \
+         good, take it out with `incus cluster remove`"
+    )
+}
+
+/// Names the way past a bar; `None` if the member has none, or its agent shows that the barred boot is over.
+fn barred(name: &str, round: &Round) -> Option<String> {
+    let way = match round.report(name).map(|report| report.valve) {
+        _ if !round.standing(name).is_barred() => return None,
+        Some(Valve::NotEnrolled) => return None,
+        Some(_) => "Reboot it with `reboot -f -n`".to_owned(),
+        None => format!(
+            "If it has failed, wait until it is proven off, or use `apelora member confirm-off {name}`. If it was \
+             reinstalled, let it join with `apelora host add {name}`. Otherwise reboot it, or take it out with `incus \
+             cluster remove`"
+        ),
+    };
+    Some(format!("{name} is barred. {way}"))
 }
 
 /// A change that is bound to be refused must not take the protection away meanwhile.
 fn before_release(roster: &Roster, round: &Round, facts: &Facts) -> Step {
-    if let Some((name, _)) = remaining(round, facts).find(|(name, _)| round.standing(name).is_barred()) {
-        return Step::Refuse(vec![format!(
-            "{name} is barred; wait until `apelora status` calls it off, or do what that says"
-        )]);
+    let bars: Vec<_> = remaining(round, facts).filter_map(|(name, _)| barred(name, round)).collect();
+    if !bars.is_empty() {
+        return Step::Refuse(bars);
     }
     let fault = |(name, report): (&str, Option<&Report>)| match report {
         None => Some(silent_or_failed(name, roster)),
@@ -130,7 +147,8 @@ fn after_release(roster: &Roster, round: &Round, facts: &Facts) -> Step {
         }
         Some(report) if report.allows_new_roster() => None,
         Some(report) => Some(format!(
-            "{name} is not released, and its valve is: {}. See `journalctl -u apelora-lease` there",
+            "{name} is not released, and its valve is: {}. It can release once it hears the others and its disk works; \
+             see `journalctl -u apelora-lease` there. Otherwise reboot it with `reboot -f -n`",
             report.valve.text()
         )),
     };

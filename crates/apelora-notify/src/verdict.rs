@@ -335,7 +335,7 @@ impl VerdictMemory {
 fn passing_time(code: &str) -> Option<Duration> {
     match code {
         VALVE_CLOSED | INCUS_WAITS => Some(VALVE_TIME),
-        "roster_changing" => Some(ROSTER_TIME),
+        "roster_changing" | "roster_outdated" => Some(ROSTER_TIME),
         // The leader has waited for the other half.
         "lease_agent_silent" => Some(PASSING_TIME / 2),
         _ => OFTEN_PASSING.contains(&code).then_some(PASSING_TIME),

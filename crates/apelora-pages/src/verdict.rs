@@ -61,6 +61,7 @@ const RUNBOOKS: &[(&[&str], &str, &str)] = &[
             "lease_agent_silent",
             "peers_unheard",
             "roster_changing",
+            "roster_outdated",
             "roster_unusable",
             "not_armed",
             "needs_bmc",

@@ -91,6 +91,7 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
             "The network lease has a fault.",
         ),
         (&["roster_changing"], "The roster is being changed."),
+        (&["roster_outdated"], "The network lease has to be enabled again."),
         (&["no_shutdown_lock"], "A clean reboot would be switched off."),
         (
             &["configuration_unavailable", "host_behind", "host_edited", "agent_silent"],

@@ -495,9 +495,11 @@ fn unarmed_remedy(why: Unarmed, clause: &str, has_bmc: bool, context: &RemedyCon
         Unarmed::AgentJustSilent => Remedy::None("You are called if that lasts.".to_owned()),
         Unarmed::TooFewPeers if context.is_unsettled() => Remedy::None(WHEN_BACK.to_owned()),
         // A finding about the valves calls the person.
-        Unarmed::AgentSilent | Unarmed::OutlivedBar | Unarmed::Closed | Unarmed::RosterChanging => {
-            Remedy::None(text)
-        }
+        Unarmed::AgentSilent
+        | Unarmed::OutlivedBar
+        | Unarmed::Closed
+        | Unarmed::RosterChanging
+        | Unarmed::RosterOutdated => Remedy::None(text),
         _ => Remedy::Person(text, Some(valves::SHOW.to_owned())),
     }
 }

@@ -57,8 +57,14 @@ pub(crate) fn closed(facts: &Facts<'_>) -> Vec<Finding> {
 pub(crate) fn warnings(facts: &Facts<'_>, leading: &CurrentPass<'_>) -> Vec<Finding> {
     let roster =
         leading.roster_problem.map(|problem| finding("roster_unusable", Level::AtRisk, problem.to_owned()));
-    let drafts =
-        [roster, outlived_bars(facts), silent_agents(facts), unheard_peers(facts), roster_change(facts)];
+    let drafts = [
+        roster,
+        outlived_bars(facts),
+        silent_agents(facts),
+        unheard_peers(facts),
+        roster_change(facts),
+        outdated_roster(facts),
+    ];
     drafts
         .into_iter()
         .flatten()
@@ -133,6 +139,20 @@ fn roster_change(facts: &Facts<'_>) -> Option<Draft> {
              interrupted, run `apelora network-lease enable` or `apelora network-lease disable` again."
         );
         finding("roster_changing", Level::AtRisk, sentence).about(&names)
+    })
+}
+
+fn outdated_roster(facts: &Facts<'_>) -> Option<Draft> {
+    let is_meant = |server: &&Server<'_>| {
+        server.runs() && matches!(server.unarmed(), Some(Unarmed::NotInRoster | Unarmed::RosterOutdated))
+    };
+    let names: Names = facts.members().filter(is_meant).map(|server| server.name).collect();
+    (!names.is_empty()).then(|| {
+        let sentence = format!(
+            "A server has joined, left or lost its state since the network lease was switched on, so the lease does not \
+             protect {names}. Run `apelora network-lease enable` again."
+        );
+        finding("roster_outdated", Level::AtRisk, sentence).about(&names)
     })
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use apelora_lease::roster::peers_for_proof;
-use apelora_lease::{Phase, Round, Valve};
+use apelora_lease::{Phase, Report, Round, Valve};
 
 use crate::network_lease::{NetworkLeaseStatus, Unarmed};
 use crate::supervisor::Supervisor;
@@ -36,7 +36,7 @@ impl Supervisor {
             (Some(Unarmed::Hindered), Some(hindrance)) => crate::foreign_text::quotable(hindrance),
             (Some(unarmed), _) => unarmed.clause().to_owned(),
         };
-        let has_no_valve = report.is_some_and(apelora_lease::Report::stays_released);
+        let has_no_valve = report.is_some_and(Report::stays_released);
         let unheard = round.into_iter().flat_map(|round| round.unheard_by(name)).map(MemberName::from);
         Some(NetworkLeaseStatus {
             valve: report.map(|report| OpenEnum::Known(report.valve)),
@@ -53,6 +53,7 @@ impl Supervisor {
         let name = member.as_str();
         let report = match round.report(name) {
             _ if !round.has(name) => return Some(Unarmed::NotInRoster),
+            Some(report) if report.valve == Valve::NotEnrolled => return Some(Unarmed::NotInRoster),
             _ if round.standing(name).is_barred() => {
                 let sends = self.view().is_some_and(|view| self.has_outlived_lease(now, view, member));
                 return Some(if sends { Unarmed::OutlivedBar } else { Unarmed::Barred });
@@ -68,15 +69,23 @@ impl Supervisor {
         let answering = round.members().filter(|(peer, it)| *peer != name && it.is_some());
         let heard = answering.filter(|(peer, _)| round.unheard_by(name).all(|unheard| unheard != *peer));
         Some(match (report.valve, self.wish(now, member)) {
-            (Valve::NotEnrolled, _) => Unarmed::NotInRoster,
             (Valve::Barred, _) => Unarmed::Barred,
             (Valve::Closed | Valve::HoldsIncus, _) => Unarmed::Closed,
             _ if round.phase() != Phase::On || report.phase != Phase::On => Unarmed::RosterChanging,
             (_, Some(Err(unarmed))) => unarmed,
             _ if report.hindrance.is_some() => Unarmed::Hindered,
             (Valve::Open, _) if round.is_protected(name) => return None,
-            _ if heard.count() < peers_for_proof(members) => Unarmed::TooFewPeers,
-            _ => Unarmed::Arming,
+            _ if heard.count() >= peers_for_proof(members) => Unarmed::Arming,
+            _ if round.members().any(|(peer, report)| self.has_left_roster(peer, report)) => {
+                Unarmed::RosterOutdated
+            }
+            _ => Unarmed::TooFewPeers,
         })
+    }
+
+    /// Whether a member of the roster will never answer its peers again: it was removed, or has lost its state.
+    fn has_left_roster(&self, name: &str, report: Option<&Report>) -> bool {
+        report.is_some_and(|report| report.valve == Valve::NotEnrolled)
+            || self.view().is_some_and(|view| view.listed(&MemberName::from(name)).is_none())
     }
 }

@@ -191,7 +191,7 @@ proptest! {
             let orders = round.orders(|_| None, &[(member, round.newest_boot(member))]);
             let is_provable = round.is_protected(member) || round.standing(member) == crate::Standing::CutOff;
             prop_assert!((member == "m0" && whole >= 2) || (orders.is_empty() && !is_provable));
-            prop_assert!(round.boot_known_for(member).is_none() || round.last_renewal(member).is_some());
+            prop_assert!(member == "m0" || (round.boot_known_for(member), round.last_renewal(member)) == (None, None));
             prop_assert!(round.unheard_by(member).all(|peer| peer != member));
         }
     }

@@ -34,6 +34,14 @@ fn with_valve(phase: Phase, valve: Valve) -> Facts {
     with_s3(phase, |report| Some(Report { valve, ..report }))
 }
 
+/// s3 is barred, and its agent reports this valve.
+fn with_bar(valve: Option<Valve>) -> Facts {
+    facts_with(Phase::On, |seat, mut report| {
+        (report.peers[2].is_timed, report.peers[2].bar) = (true, 1);
+        if seat == 2 { Some(Report { valve: valve?, ..report }) } else { Some(report) }
+    })
+}
+
 fn names(names: &[&str]) -> BTreeSet<String> {
     names.iter().map(ToString::to_string).collect()
 }
@@ -110,13 +118,19 @@ fn a_recovery_or_a_bar_stops_a_change() {
         let facts = Facts { recovery: Some("s2 is recovered".into()), ..facts };
         assert_eq!(next(Wanted::Other, &facts), Step::Refuse(vec!["s2 is recovered".into()]));
     }
-    let barred = facts_with(Phase::On, |_, mut report| {
-        (report.peers[2].is_timed, report.peers[2].bar) = (true, 1);
-        Some(report)
-    });
-    assert!(
-        matches!(next(Wanted::Off, &barred), Step::Refuse(causes) if causes[0].starts_with("s3 is barred"))
-    );
+    for (valve, way) in [
+        (Some(Valve::Barred), "Reboot it"),
+        (Some(Valve::Closed), "Reboot it"),
+        (Some(Valve::OpenedByHand), "Reboot it"),
+        (None, "confirm-off s3"),
+        (None, "host add s3"),
+    ] {
+        let step = next(Wanted::Off, &with_bar(valve));
+        assert!(
+            matches!(&step, Step::Refuse(causes) if causes[0].starts_with("s3 is barred") && causes[0].contains(way)),
+            "{step:?}"
+        );
+    }
     let interrupted = Facts { recovery: Some(String::new()), ..facts(Phase::Releasing) };
     assert_eq!(next(Wanted::Same, &interrupted), Step::Enter(Phase::On));
 }
@@ -126,6 +140,9 @@ fn a_member_that_has_lost_its_state_gets_a_new_generation() {
     let same = Wanted::Same;
     assert_eq!(next(same, &with_valve(Phase::On, Valve::NotEnrolled)), Step::Enter(Phase::Releasing));
     assert_eq!(next(same, &with_valve(Phase::Releasing, Valve::NotEnrolled)), Step::Replace);
+    for wanted in [same, Wanted::Off] {
+        assert_eq!(next(wanted, &with_bar(Some(Valve::NotEnrolled))), Step::Enter(Phase::Releasing));
+    }
     let report_lost = Facts { has_asked: true, ..with_s3(Phase::Releasing, |_| None) };
     assert_eq!(next(same, &report_lost), Step::Wait);
 }

@@ -93,14 +93,15 @@ impl Store {
     /// Whether all workers and servers know the proof `cut-off`.
     ///
     /// Running workers say so themselves. A server does not, so the report of each host that runs one counts, however
-    /// old it is: the host that has just died is the one to be proven. Hosts that share no configuration are unknown.
+    /// old it is: the host that has just died is the one to be proven. A host that was admitted and has never reported
+    /// runs no server yet. Hosts that share no configuration are unknown.
     pub fn is_cut_off_known(&self) -> BoxFuture<'_, Result<bool, StoreError>> {
         Box::pin(async move {
             let workers = self.worker_reports().await?;
             let shared = self.shared_configuration().await?.unwrap_or_default();
             let mut hosts = shared.head.hosts.iter().filter(|(_, host)| host.role == Role::Worker);
             Ok(workers.iter().all(|(_, report)| report.knows_cut_off)
-                && hosts.all(|(name, _)| shared.reports.get(name).is_some_and(|it| it.report.knows_cut_off)))
+                && hosts.all(|(name, _)| shared.reports.get(name).is_none_or(|it| it.report.knows_cut_off)))
         })
     }
 

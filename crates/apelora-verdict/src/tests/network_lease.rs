@@ -109,7 +109,7 @@ fn one_way_is_enough_and_the_other_gets_a_finding() {
 fn without_a_bmc_the_remedy_names_both_ways() {
     let mut cluster = Cluster::armed(&[]);
     cluster.disarm("s2", Unarmed::NotInRoster, None);
-    cluster.assert(1, true, "3 of 4 servers are protected.");
+    cluster.assert(1, true, "3 of 4 servers are protected. The network lease has to be enabled again.");
     assert_eq!(
         cluster.sentence("not_armed"),
         "s2 is not protected: it has no BMC, and it takes no part in the network lease. Run `apelora network-lease \
@@ -118,6 +118,16 @@ fn without_a_bmc_the_remedy_names_both_ways() {
     let mut cluster = Cluster::new();
     cluster.refuse(&["s2"], "not_mapped");
     assert!(cluster.sentence("not_mapped").contains("`apelora network-lease enable`"));
+}
+
+#[test]
+fn an_outdated_roster_needs_a_person_even_with_bmcs() {
+    let mut cluster = Cluster::armed(&NAMES);
+    cluster.disarm("s1", Unarmed::NotInRoster, Some("not_enrolled"));
+    cluster.disarm("s2", Unarmed::RosterOutdated, Some("released"));
+    let headline = "4 of 4 servers are protected. s1 and s2 depend on their BMCs. The network lease has to be enabled again.";
+    cluster.assert(1, true, headline);
+    assert_eq!(cluster.findings()[0], "roster_outdated s1,s2");
 }
 
 #[test]

@@ -229,7 +229,7 @@ async fn the_proof_is_known_if_all_running_workers_and_all_hosts_with_a_server_h
         let hosts = hosts.map(|(name, role)| (name.to_owned(), ListedHost { role, is_member: true }));
         let head = Head { number: 1, digest: "first".into(), hosts: hosts.into(), ..Head::default() };
         assert!(store.swap_head(None, &head, &[], &system(), &stamp()).await.unwrap());
-        assert!(!is_known().await, "a has never reported");
+        assert!(is_known().await, "a was admitted, and has not joined");
         for knows_cut_off in [false, true] {
             store.set_host_report("a", &HostReport { knows_cut_off, ..HostReport::default() }).await.unwrap();
             assert_eq!(is_known().await, knows_cut_off);

@@ -265,7 +265,10 @@ impl<'a> Run<'a> {
                 });
             }
             Err(error) => {
-                facts.recovery = Some(format!("it is not known whether a recovery is under way: {error}"));
+                facts.recovery = Some(format!(
+                    "it is not known whether a recovery is under way: {error}. Bring a server and its database back. \
+                     Until then, `apelora network-lease open-valve` is the way out of a closed valve"
+                ));
             }
         }
         if State(&self.files).required()?.version.changed_in(&Key::NetworkLease) > self.made_in {
