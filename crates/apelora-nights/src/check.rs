@@ -3,18 +3,52 @@
 use std::time::Duration;
 
 use crate::condition::Condition;
-use crate::phrase::{Captures, Phrase};
+use crate::phrase::{Captures, Phrase, Servers};
 use crate::step::Command;
 
 /// What a scenario checks: the state of the site, or what a real process says.
 #[derive(Debug, Clone)]
 pub enum Check {
     Site(Condition),
-    Says { worker: Option<usize>, text: String },
-    Metrics { worker: usize, text: String },
-    Ready { worker: usize, ready: bool },
-    Command { command: Command, says: bool, text: String },
-    ExitCode { command: Command, code: u64 },
+    Member(Servers, MemberState),
+    /// The verdict contains this text, or does not.
+    Verdict {
+        text: String,
+        says: bool,
+    },
+    PersonNeeded(bool),
+    Says {
+        worker: Option<usize>,
+        text: String,
+    },
+    Metrics {
+        worker: usize,
+        text: String,
+    },
+    Ready {
+        worker: usize,
+        ready: bool,
+    },
+    Command {
+        command: Command,
+        says: bool,
+        text: String,
+    },
+    ExitCode {
+        command: Command,
+        code: u64,
+    },
+}
+
+/// A state of a member of the network lease.
+#[derive(Debug, Clone, Copy)]
+pub enum MemberState {
+    Armed,
+    Released,
+    Closed,
+    Sending,
+    Barred,
+    RebootedItself,
 }
 
 /// The sentence patterns that a scenario can use as checks, each with its parser.
@@ -45,6 +79,16 @@ pub(crate) const CHECKS: &[Phrase<Check>] = &[
         }
         site(Condition::Listed { servers: f.servers[0].clone(), status })
     }),
+    ("SERVER is armed", |f| member(f, MemberState::Armed)),
+    ("SERVER is released", |f| member(f, MemberState::Released)),
+    ("SERVER has a closed valve", |f| member(f, MemberState::Closed)),
+    ("SERVER has no closed valve", |f| member(f, MemberState::Sending)),
+    ("SERVER was barred", |f| member(f, MemberState::Barred)),
+    ("SERVER has rebooted itself", |f| member(f, MemberState::RebootedItself)),
+    ("the verdict says TEXT", |f| Ok(Check::Verdict { text: f.text(), says: true })),
+    ("the verdict does not say TEXT", |f| Ok(Check::Verdict { text: f.text(), says: false })),
+    ("a person is needed", |_| Ok(Check::PersonNeeded(true))),
+    ("no person is needed", |_| Ok(Check::PersonNeeded(false))),
     ("WORKER says TEXT", |f| Ok(Check::Says { worker: Some(f.workers[0]), text: f.text() })),
     ("a worker says TEXT", |f| Ok(Check::Says { worker: None, text: f.text() })),
     ("the metrics of WORKER have TEXT", |f| Ok(Check::Metrics { worker: f.workers[0], text: f.text() })),
@@ -64,6 +108,10 @@ pub(crate) const CHECKS: &[Phrase<Check>] = &[
 
 fn site(condition: Condition) -> Result<Check, String> {
     Ok(Check::Site(condition))
+}
+
+fn member(captures: &Captures, state: MemberState) -> Result<Check, String> {
+    Ok(Check::Member(captures.servers[0].clone(), state))
 }
 
 fn started_before(captures: &Captures, gap: Duration) -> Result<Check, String> {

@@ -35,6 +35,12 @@ pub struct Setup {
     pub nodes: bool,
     /// Whether the instances of the initial state have `boot.autostart=true`. Otherwise it is not set.
     pub autostart: bool,
+    /// Whether the network lease is on. Only the player in virtual time has it.
+    pub network_lease: bool,
+    /// Whether the lease's agents still hear a server that is only cut from the cluster.
+    pub second_network: bool,
+    /// The servers that the BMC map lacks.
+    pub without_bmc: Vec<String>,
 }
 
 /// An instance that runs when the scenario begins.
@@ -85,6 +91,9 @@ impl Setup {
             may_run_twice: false,
             nodes: true,
             autostart: true,
+            network_lease: false,
+            second_network: false,
+            without_bmc: Vec::new(),
         }
     }
 
@@ -154,6 +163,17 @@ pub(crate) const GIVEN: &[Phrase<Given>] = &[
         given(|setup| setup.heartbeats = Heartbeats::WholeSeconds)
     }),
     ("the cluster tells no heartbeats", |_| given(|setup| setup.heartbeats = Heartbeats::Untold)),
+    ("the network lease is on", |_| given(|setup| setup.network_lease = true)),
+    ("the network lease is on with a second network", |_| {
+        given(|setup| (setup.network_lease, setup.second_network) = (true, true))
+    }),
+    ("SERVER has only the network lease", |f| {
+        let names = f.servers[0].names.clone();
+        given(move |setup| {
+            setup.network_lease = true;
+            setup.without_bmc.extend(names);
+        })
+    }),
     ("SETTING is VALUE", |f| {
         let (name, value) = (f.names[0].clone(), f.texts[0].clone());
         given(move |setup| drop(setup.settings.insert(name, value)))

@@ -16,8 +16,10 @@ mod step;
 mod tests;
 
 pub use case::{Action, Case, Line, files};
-pub use check::Check;
+pub use check::{Check, MemberState};
 pub use condition::{Condition, SiteState};
 pub use given::{BOOT_TIME, Heartbeats, Instance, OFFLINE_THRESHOLD, Protocol, Setup};
 pub use phrase::Servers;
-pub use step::{BmcEvent, ClusterEvent, Command, InstanceEvent, ServerEvent, Step, WorkerEvent};
+pub use step::{
+    BmcEvent, ClusterEvent, Command, InstanceEvent, MemberEvent, ServerEvent, SiteAction, Step, WorkerEvent,
+};

@@ -56,7 +56,7 @@ impl Servers {
         }
     }
 
-    pub(crate) fn satisfy(&self, condition: impl Fn(&str) -> bool) -> bool {
+    pub fn satisfy(&self, condition: impl Fn(&str) -> bool) -> bool {
         if self.any {
             self.names.iter().any(|name| condition(name))
         } else {

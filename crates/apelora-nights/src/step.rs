@@ -13,6 +13,10 @@ pub enum Step {
     Bmcs(Vec<String>, BmcEvent),
     Instance(String, InstanceEvent),
     Cluster(ClusterEvent),
+    /// Something happens to the network lease of each of these servers.
+    Members(Vec<String>, MemberEvent),
+    /// A person changes the whole site.
+    Person(SiteAction),
     /// Something happens to the worker with this index.
     Worker(usize, WorkerEvent),
     /// Blocks (`true`) or unblocks all writes to the database.
@@ -121,6 +125,30 @@ pub enum ClusterEvent {
     Healing(Option<u64>),
 }
 
+/// An event that only a site with the network lease has. Its player has no commands.
+#[derive(Debug, Clone, Copy)]
+pub enum MemberEvent {
+    RestartAgent,
+    KillAgent,
+    LoseState,
+    Reinstall { with_apelora: bool },
+    OpenValve,
+    Lock,
+    Unlock,
+    ConfirmOff,
+}
+
+/// What a person does to a site with the network lease.
+#[derive(Debug, Clone, Copy)]
+pub enum SiteAction {
+    EnableLease,
+    DisableLease,
+    EnableProtection,
+    DisableProtection,
+    /// Does exactly what the warning of `open-valve` says.
+    OpenValvesAsAdvised,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WorkerEvent {
     Kill,
@@ -227,6 +255,20 @@ pub(crate) const STEPS: &[Phrase<Step>] = &[
     ("the cluster heals itself after N s", |f| Ok(Step::Cluster(ClusterEvent::Healing(Some(f.numbers[0]))))),
     ("the cluster no longer heals itself", |_| Ok(Step::Cluster(ClusterEvent::Healing(None)))),
     ("the cluster gets a new certificate", |_| Ok(Step::Cluster(ClusterEvent::NewCertificate))),
+    ("the lease agent of SERVER restarts", |f| members(f, MemberEvent::RestartAgent)),
+    ("the lease agent of SERVER dies", |f| members(f, MemberEvent::KillAgent)),
+    ("the lease agent of SERVER loses its state", |f| members(f, MemberEvent::LoseState)),
+    ("SERVER is reinstalled", |f| members(f, MemberEvent::Reinstall { with_apelora: true })),
+    ("SERVER is reinstalled without Apelora", |f| members(f, MemberEvent::Reinstall { with_apelora: false })),
+    ("a person opens the valve of SERVER", |f| members(f, MemberEvent::OpenValve)),
+    ("a person opens the valves as advised", |_| Ok(Step::Person(SiteAction::OpenValvesAsAdvised))),
+    ("a person locks SERVER", |f| members(f, MemberEvent::Lock)),
+    ("a person unlocks SERVER", |f| members(f, MemberEvent::Unlock)),
+    ("a person confirms that SERVER is off", |f| members(f, MemberEvent::ConfirmOff)),
+    ("a person enables the network lease", |_| Ok(Step::Person(SiteAction::EnableLease))),
+    ("a person disables the network lease", |_| Ok(Step::Person(SiteAction::DisableLease))),
+    ("a person enables protection", |_| Ok(Step::Person(SiteAction::EnableProtection))),
+    ("a person disables protection", |_| Ok(Step::Person(SiteAction::DisableProtection))),
     ("WORKER is killed", |f| Ok(Step::Worker(f.workers[0], WorkerEvent::Kill))),
     ("WORKER is stopped", |f| Ok(Step::Worker(f.workers[0], WorkerEvent::End))),
     ("WORKER is started", |f| Ok(Step::Worker(f.workers[0], WorkerEvent::Start))),
@@ -250,6 +292,10 @@ pub(crate) const STEPS: &[Phrase<Step>] = &[
 
 fn servers(captures: &Captures, event: ServerEvent) -> Result<Step, String> {
     Ok(Step::Servers(captures.servers[0].names.clone(), event))
+}
+
+fn members(captures: &Captures, event: MemberEvent) -> Result<Step, String> {
+    Ok(Step::Members(captures.servers[0].names.clone(), event))
 }
 
 fn bmcs(captures: &Captures, event: BmcEvent) -> Result<Step, String> {

@@ -25,6 +25,7 @@ fn every_case_can_be_read_and_promises_no_exact_limit_in_real_time() {
         let expects = case.actions.iter().any(|line| !matches!(line.parsed, Action::After(..)));
         assert!(expects || !case.never.is_empty(), "{} expects nothing", case.name);
         assert!(!case.longest().is_zero(), "{} ends before anything can happen: add a `for` line", case.name);
+        assert!(!(case.setup.real_processes && case.setup.network_lease), "no player has {}", case.name);
         for line in case.actions.iter().filter(|_| case.setup.real_processes) {
             let is_exact = matches!(line.parsed, Action::Within(..));
             assert!(!is_exact, "{}: {}", case.name, line.failure("with real processes, write `eventually`"));

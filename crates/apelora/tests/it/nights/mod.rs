@@ -46,6 +46,9 @@ fn play_all() {
     let found: Vec<PathBuf> = found.collect();
     let cases: Result<Vec<Case>, String> = found.iter().map(|path| Case::read(path)).collect();
     let mut cases = cases.unwrap_or_else(|error| panic!("{error}"));
+    for case in cases.extract_if(.., |case| case.setup.network_lease) {
+        println!("{} has the network lease, and is played only in virtual time", case.name);
+    }
     if environment("APELORA_NIGHTS_ONLY_REAL").is_some() {
         cases.retain(|case| case.setup.real_processes);
     }

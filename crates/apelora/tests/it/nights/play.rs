@@ -11,6 +11,8 @@ use super::observation::{self, power_losses};
 use super::site;
 use super::stopwatch::Stopwatch;
 
+const ONLY_VIRTUAL: &str = "this phrase needs the network lease, which only nights in virtual time have";
+
 /// Interval between repeated checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Polling interval for checks that have to run a command.
@@ -194,6 +196,7 @@ pub(super) async fn do_step(harness: &mut Harness, step: &Step) -> Result<(), St
             Ok(())
         }
         Step::Worker(number, event) => harness.control_worker(*number, *event).await,
+        Step::Members(..) | Step::Person(_) => Err(ONLY_VIRTUAL.to_owned()),
         Step::Lock(locked) => harness.lock(*locked).await,
         Step::Lease(hours) => harness.prolong_lease(*hours).await,
         Step::Background(command) => {
@@ -220,6 +223,7 @@ async fn mismatch(harness: &Harness, check: &Check, since_last_step: bool) -> Re
     let unless = |condition: bool, state: String| Ok((!condition).then_some(state));
     match check {
         Check::Site(condition) => Ok(observation::mismatch(harness, condition).await),
+        Check::Member(..) | Check::Verdict { .. } | Check::PersonNeeded(_) => Err(ONLY_VIRTUAL.to_owned()),
         Check::Says { worker, text } => {
             let said = harness.log_lines(*worker, since_last_step);
             unless(said.iter().any(|line| line.contains(text)), "it did not say so".to_owned())

@@ -1,6 +1,6 @@
 //! The faults that only a site with the network lease has.
 
-use super::NetworkLease;
+use super::{NetworkLease, Opening};
 use crate::night::NEVER;
 use crate::night::rng::Rng;
 use crate::night::script::{Fault, ScriptEvent};
@@ -41,8 +41,12 @@ pub(crate) enum LeaseFault {
     LeavesRoster,
     /// A person switches the lease off.
     SwitchedOff,
-    /// A person runs `network-lease open-valve` on the server.
+    /// A person runs `network-lease enable` without options.
+    SwitchedOn,
+    /// A person runs `network-lease open-valve` on the server alone, against its warning.
     OpenedByHand,
+    /// A person does exactly what that warning says.
+    OpenedAsAdvised,
     /// The server gets a new system, and Apelora so long after Incus.
     Reinstalled(u64),
     /// The agent's state is deleted.
@@ -118,31 +122,22 @@ impl NetworkLease {
                 return faults.map(|fault| (now, ScriptEvent::Fault(fault, n))).into();
             }
             LeaseFault::OlderProgram(duration) => self.older_until = now + duration,
-            LeaseFault::NewRoster => self.begin_change(night, all.collect()),
+            LeaseFault::NewRoster => self.begin_change(night, all.collect(), true),
+            LeaseFault::SwitchedOn => self.begin_change(night, all.collect(), false),
             LeaseFault::LeavesRoster if all.len() > 3 => {
-                self.begin_change(night, all.filter(|other| *other != n).collect());
+                self.begin_change(night, all.filter(|other| *other != n).collect(), true);
             }
             LeaseFault::LeavesRoster => {}
-            LeaseFault::SwitchedOff => self.begin_change(night, Vec::new()),
-            LeaseFault::OpenedByHand => self.open_by_hand(night, n),
+            LeaseFault::SwitchedOff => self.begin_change(night, Vec::new(), true),
+            LeaseFault::OpenedByHand => {
+                if self.open_valve(night, n) {
+                    night.lease_rules.opened_by_hand.insert(n, night.site.servers[n].on_at);
+                }
+            }
+            LeaseFault::OpenedAsAdvised => self.opening = Some(Opening::default()),
             LeaseFault::Reinstalled(joins_after) => return self.reinstall(night, n, joins_after),
             LeaseFault::LostState => self.lose_state(n),
         }
         Vec::new()
-    }
-
-    /// Removes the valve and lets Incus start, unless the server knows that it is barred.
-    fn open_by_hand(&mut self, night: &mut Night, n: usize) {
-        let (machine, on_at) = (&mut self.machines[n], night.site.servers[n].on_at);
-        let is_barred =
-            machine.host.disk.as_ref().is_some_and(|it| it.is_barred && it.kernel == on_at.to_string());
-        if is_barred || !Self::has_kernel(night, n) || machine.on_at != on_at {
-            return;
-        }
-        let host = &mut machine.host;
-        (host.valve, host.may_incus_run, host.is_opened_by_hand) = (None, true, true);
-        machine.agent.iter_mut().for_each(apelora_lease::Agent::on_opened_by_hand);
-        night.lease_rules.opened_by_hand.insert(n, on_at);
-        self.settle(night, n, &mut Vec::new());
     }
 }

@@ -12,13 +12,14 @@ mod rules;
 use std::ops::Range;
 use std::sync::Arc;
 
-use apelora_fencing::network_lease::LeaseInput;
+use apelora_fencing::network_lease::{LeaseInput, NetworkLeaseStatus};
 use apelora_fencing::{MemberName, Ticket};
 use apelora_lease::wire::LEADER;
 use apelora_lease::{Message, Orders, Phase, Roster, Round};
 
 pub(super) use self::faults::{LeaseFault, inject};
 use self::host::{Datagram, Machine, RATES};
+use self::people::Opening;
 pub(super) use self::random::with_lies;
 use self::roster_change::{Change, server_at};
 pub(super) use self::rules::LeaseRules;
@@ -26,6 +27,7 @@ use super::NEVER;
 use super::rng::Rng;
 use super::script::stop_workers_on;
 use super::server::Partition;
+use super::site::ms;
 use super::workers::{Action, Answer, Night};
 
 /// The time between two turns of the agents' loops. All times are in milliseconds.
@@ -44,6 +46,7 @@ pub(crate) struct NetworkLease {
     /// The roster's file on each worker's host.
     worker_files: [Arc<Roster>; 2],
     change: Option<Change>,
+    opening: Option<Opening>,
     /// The datagrams that are late, with the times of their arrival.
     late: Vec<(u64, Datagram)>,
     /// Whether the agents of a server that has lost only the cluster's network still hear each other.
@@ -71,7 +74,8 @@ impl Night {
             machines,
             worker_files: [Arc::clone(&shared), Arc::clone(&shared)],
             shared,
-            change: Some(Change::new(all, self.now)),
+            change: Some(Change::new(all, false, self.now)),
+            opening: None,
             late: Vec::new(),
             has_second_network: rng.once_in(2),
             older_until: 0,
@@ -98,6 +102,14 @@ impl Night {
         let lease = self.network_lease.as_ref().filter(|it| it.worker_files[w].phase != Phase::Off)?;
         let plans = self.workers[w].recovery.cut_off_plans(self.workers[w].supervisor.as_ref()?);
         Some(LeaseInput { is_known_to_all: self.now >= lease.older_until, plans })
+    }
+
+    /// What the leader says about the lease of server `n`.
+    pub(super) fn lease_status(&self, n: usize) -> Option<NetworkLeaseStatus> {
+        let w = self.leader()?;
+        let (worker, at) = (&self.workers[w], (self.boot(w), ms(self.now)));
+        let name = &self.site.servers[n].name;
+        worker.status.member(at, worker.supervisor.as_ref()?, &worker.recovery, name)?.network_lease
     }
 
     /// The members whose agents answer worker `w`; `None` if it has no roster in use.
@@ -170,6 +182,7 @@ impl NetworkLease {
     fn tick(&mut self, night: &mut Night) {
         let now = night.now;
         self.carry_change_on(night);
+        self.carry_opening_on(night);
         for w in 0..self.worker_files.len() {
             if !Arc::ptr_eq(&self.worker_files[w], &self.shared) && self.rng.once_in(2) {
                 self.worker_files[w] = Arc::clone(&self.shared);

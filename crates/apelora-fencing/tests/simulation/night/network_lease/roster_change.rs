@@ -18,14 +18,16 @@ use crate::night::workers::Night;
 pub(super) struct Change {
     /// The servers of the wanted roster, which is off without any.
     servers: Vec<usize>,
+    /// Whether it wants a new roster even if the servers stay the same, as with a new port.
+    is_other: bool,
     /// When the command found the present phase, or entered it.
     since: u64,
     has_asked: bool,
 }
 
 impl Change {
-    pub(super) const fn new(servers: Vec<usize>, now: u64) -> Self {
-        Self { servers, since: now, has_asked: false }
+    pub(super) const fn new(servers: Vec<usize>, is_other: bool, now: u64) -> Self {
+        Self { servers, is_other, since: now, has_asked: false }
     }
 }
 
@@ -81,10 +83,9 @@ impl NetworkLease {
         night.invariants.count(what);
     }
 
-    /// Begins the change to a new roster of `servers`, unless another command runs. They may be the same servers, as
-    /// with a new port.
-    pub(super) fn begin_change(&mut self, night: &Night, servers: Vec<usize>) {
-        self.change.get_or_insert(Change::new(servers, night.now));
+    /// Begins the change to a roster of `servers`, unless another command runs.
+    pub(super) fn begin_change(&mut self, night: &Night, servers: Vec<usize>, is_other: bool) {
+        self.change.get_or_insert(Change::new(servers, is_other, night.now));
     }
 
     fn look(&mut self, night: &mut Night, change: &Change) -> Facts {
@@ -111,6 +112,7 @@ impl NetworkLease {
         let wanted = match self.shared.phase {
             _ if change.servers.is_empty() => Wanted::Off,
             Phase::Trial => Wanted::Same,
+            _ if !change.is_other && self.shared.members.len() == change.servers.len() => Wanted::Same,
             Phase::On | Phase::Releasing | Phase::Off => Wanted::Other,
         };
         match change::next(wanted, &self.look(night, &change)) {

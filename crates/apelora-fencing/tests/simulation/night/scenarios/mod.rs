@@ -1,5 +1,6 @@
 //! Plays the written scenarios of `tests/nights` in virtual time, except those that say `given real processes`.
 
+mod network_lease;
 mod play;
 mod stage;
 mod state;

@@ -9,6 +9,8 @@ use crate::night::{check_instances_at_end, perform};
 const TICK: u64 = 100;
 /// How long the first worker may take to find the site.
 const START: u64 = 30_000;
+/// How long the trial of the network lease and the arming take.
+const ARMING: u64 = 20_000;
 
 pub(super) struct Player<'a> {
     case: &'a Case,
@@ -29,6 +31,9 @@ impl<'a> Player<'a> {
         }
         if !self.run_until(START, |stage| Ok(knows_the_site(stage)))? {
             return Err("the worker does not find the site".to_owned());
+        }
+        if case.setup.network_lease {
+            self.run_until(ARMING, |_| Ok(false))?;
         }
         let night = &mut self.stage.night;
         let pause = night.rng.range(0..night.site.offline_after);
@@ -102,7 +107,11 @@ impl<'a> Player<'a> {
             return Err(violation.clone());
         }
         // The invariants excuse a second copy within the known limits. A scenario has to ask for that.
-        if let Some(guest) = night.guests.all.iter().find(|guest| guest.runs_on.len() > 1)
+        if let Some(guest) = night
+            .guests
+            .all
+            .iter()
+            .find(|guest| guest.runs_on.len() > 1 && self.stage.running_on(&guest.id.name).len() > 1)
             && !self.case.setup.may_run_twice
         {
             return Err(format!("{} runs twice, on {:?}", guest.id, self.stage.running_on(&guest.id.name)));
@@ -128,6 +137,12 @@ fn knows_the_site(stage: &Stage) -> bool {
 fn mismatch(stage: &Stage, check: &Check) -> Result<Option<String>, String> {
     match check {
         Check::Site(condition) => Ok(condition.mismatch(stage)),
+        Check::Member(servers, state) => Ok(stage.member_mismatch(servers, *state)),
+        Check::Verdict { text, says } => Ok(Some(stage.verdict().0).filter(|it| it.contains(text) != *says)),
+        Check::PersonNeeded(wanted) => {
+            let (words, is_needed) = stage.verdict();
+            Ok((is_needed != *wanted).then_some(words))
+        }
         _ => unknown("what a process says"),
     }
 }

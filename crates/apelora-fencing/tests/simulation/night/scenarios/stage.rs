@@ -85,6 +85,10 @@ impl Stage {
         if setup.workers == 1 {
             night.workers[1].away_until = NEVER;
         }
+        if setup.network_lease {
+            night.enable_network_lease(seed);
+            night.network_lease.as_mut().expect("it is on").has_second_network = setup.second_network;
+        }
         Ok(Self { night, supplies, workers: setup.workers, frozen: [false; 2] })
     }
 
@@ -107,6 +111,10 @@ impl Stage {
             }
             Step::Instance(name, event) => self.change_instance(name, event)?,
             Step::Cluster(event) => self.change_cluster(event)?,
+            Step::Members(names, event) => {
+                names.iter().try_for_each(|name| self.change_member(self.server(name), *event))?;
+            }
+            Step::Person(action) => self.change_site(*action)?,
             Step::Worker(w, event) => self.change_worker(*w, *event)?,
             Step::Lock(locked) => self.night.db_away_until = if *locked { NEVER } else { now },
             Step::Lease(_) | Step::Background(_) | Step::Command { .. } => return unknown("this event"),
@@ -334,6 +342,10 @@ fn site(setup: &Setup) -> Site {
     site.offline_after = millis(OFFLINE_THRESHOLD);
     site.heartbeat_precision = if setup.heartbeats == Heartbeats::WholeSeconds { 1_000 } else { 1 };
     site.false_offline = false;
+    if !setup.without_bmc.is_empty() {
+        site.without_bmc = setup.without_bmc.iter().map(|name| site.index(&name.as_str().into())).collect();
+        site.edit_map();
+    }
     site
 }
 

@@ -31,8 +31,9 @@ impl SiteState for Stage {
     }
 
     fn running_on(&self, instance: &str) -> Vec<String> {
-        let guest = self.night.guests.all.iter().find(|guest| *guest.id.name == *instance);
-        let hosts = guest.into_iter().flat_map(|guest| &guest.runs_on);
+        let all = &self.night.guests.all;
+        let Some(g) = all.iter().position(|guest| *guest.id.name == *instance) else { return Vec::new() };
+        let hosts = all[g].runs_on.iter().filter(|n| self.night.acts(g, **n));
         hosts.map(|n| self.night.site.servers[*n].name.to_string()).collect()
     }
 

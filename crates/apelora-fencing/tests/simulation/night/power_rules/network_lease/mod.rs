@@ -83,11 +83,7 @@ impl Incident {
     }
 
     fn lease_of(&self, n: usize) -> NetworkLeaseStatus {
-        let w = self.0.leader().unwrap();
-        let (worker, at) = (&self.0.workers[w], (self.0.boot(w), ms(self.0.now)));
-        let supervisor = worker.supervisor.as_ref().unwrap();
-        let status = worker.status.member(at, supervisor, &worker.recovery, &self.0.site.servers[n].name);
-        status.unwrap().network_lease.unwrap()
+        self.0.lease_status(n).unwrap()
     }
 
     fn is_unarmed(&self, cause: Unarmed) -> bool {
