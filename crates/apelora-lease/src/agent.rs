@@ -57,6 +57,9 @@ pub struct Stored {
     pub is_barred: bool,
     /// What it has granted to each seat.
     pub peers: Vec<Granted>,
+    /// Identifies the latest use of `open-valve` that `peers` take into account.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub opening: Option<u32>,
 }
 
 /// The newest request that an agent has granted to a peer, and the peer's bar. At first, the promise is endless.
@@ -420,6 +423,7 @@ impl Stored {
             is_wished_armed: false,
             is_barred: false,
             peers: vec![Granted::default(); roster.members.len()],
+            opening: None,
         }
     }
 }

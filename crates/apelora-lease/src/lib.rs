@@ -11,6 +11,7 @@
 //! * **Turn**: a period in which a member asks for one kind of promise. It grows with each boot, arming and release.
 //! * **Armed**: a member whose peers may hold timed promises. **Released**: so many hold endless ones that no proof is
 //!   possible.
+//! * **Opening**: one use of `open-valve` on a member, whether or not it had a valve.
 
 pub mod agent;
 pub mod change;

@@ -92,7 +92,10 @@ impl Agent {
     /// Begins a new turn if the member should arm or release.
     pub(super) fn choose_turn(&mut self, now: Time, host: &mut impl Host) {
         let members = self.peers.len();
-        let is_provable = self.heard(now, SILENCE, |peer| peer.is_witness) >= peers_for_proof(members);
+        // A peer that was opened by hand counts as a witness again in the next timed turn.
+        let is_doubted = self.stored.is_timed && self.peers.iter().any(|peer| peer.is_endless);
+        let is_provable =
+            !is_doubted && self.heard(now, SILENCE, |peer| peer.is_witness) >= peers_for_proof(members);
         // A member that hears nobody keeps its timed turn. If its requests still arrive, endless promises would leave
         // it closed and without a proof.
         let could_release = self.heard(now, 2 * ASK_INTERVAL, |_| true) >= peers_for_lease(members);

@@ -24,8 +24,10 @@ impl Agent {
             return None;
         }
         let grant = self.grant(now, seat, ask, host);
-        let is_witness =
-            self.stored.roster.phase == Phase::On && self.stopping_since.is_none() && !self.is_disk_broken;
+        let is_witness = self.stored.roster.phase == Phase::On
+            && self.stopping_since.is_none()
+            && !self.is_disk_broken
+            && (ask.is_endless || grant != Grant::Endless);
         self.peers[seat].reply = Some(Answer { ask, grant, is_witness });
         self.peers[seat].reply
     }
@@ -35,7 +37,9 @@ impl Agent {
         if ask.boot <= before.bar {
             return Grant::Barred;
         }
-        let granted = Granted { boot: ask.boot, turn: ask.turn, is_timed: !ask.is_endless, ..before };
+        // An opening makes a promise endless for the rest of its turn.
+        let is_timed = !ask.is_endless && (before.is_timed || ask.turn > before.turn);
+        let granted = Granted { boot: ask.boot, turn: ask.turn, is_timed, ..before };
         let is_stored = granted == before || self.change(host, |stored| stored.peers[seat] = granted);
         let peer = &mut self.peers[seat];
         if ask.boot != before.boot {
@@ -47,7 +51,20 @@ impl Agent {
         }
         peer.promised_at = now;
         // A timed promise to a known boot needs no disk, so a full one closes no valve.
-        if ask.is_endless && is_stored { Grant::Endless } else { Grant::Timed }
+        if !is_timed && is_stored { Grant::Endless } else { Grant::Timed }
+    }
+
+    /// Handles the latest use of `open-valve` on this host, unless that is done. Call this before any message.
+    ///
+    /// The person may have opened the peers too, which cannot say so. So all promises become endless, and this agent
+    /// confirms no bar of a peer until that has asked in a later turn.
+    pub fn on_opening(&mut self, opening: u32, host: &mut impl Host) {
+        if self.stored.opening != Some(opening) {
+            // This holds even if it cannot be stored, because it only prevents proofs.
+            self.stored.opening = Some(opening);
+            self.stored.peers.iter_mut().for_each(|granted| granted.is_timed = false);
+            self.store(self.stored.clone(), host);
+        }
     }
 
     /// Stores a bar, unless it could not count towards a proof.

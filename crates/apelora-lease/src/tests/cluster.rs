@@ -180,7 +180,11 @@ impl Cluster {
     pub fn open_by_hand(&mut self, seat: usize) {
         let server = &mut self.members[seat].server;
         (server.valve, server.is_opened_by_hand, server.may_incus_run) = (None, true, true);
-        self.with_agent(seat, |agent, _, _| agent.on_opened_by_hand());
+        let opening = self.steps as u32;
+        self.with_agent(seat, |agent, _, server| {
+            agent.on_opening(opening, server);
+            agent.on_opened_by_hand();
+        });
     }
 
     pub fn report(&mut self, seat: usize) -> Report {

@@ -345,3 +345,47 @@ fn the_restart_of_a_peer_is_no_renewal() {
     cluster.run(2);
     assert_eq!(renewal(&mut cluster), None);
 }
+
+#[test]
+fn members_that_were_opened_by_hand_bar_no_peer_until_it_has_begun_a_new_turn() {
+    for members in 3..=5 {
+        let mut cluster = Cluster::armed(members, 0);
+        cluster.cut(|_, _| true);
+        cluster.run(60);
+        cluster.seats().skip(1).for_each(|seat| cluster.open_by_hand(seat));
+        // They hear the first member for a moment, before the person has opened that one too.
+        cluster.cut(|_, to| to == 0);
+        cluster.run(4);
+        cluster.cut(|a, b| a == 0 || b == 0);
+        cluster.open_by_hand(0);
+        cluster.run(120);
+        cluster.seats().skip(1).for_each(|seat| cluster.power_off(seat, 10));
+        cluster.run(300);
+        assert_eq!(cluster.round(1, &Orders::default()).standing("m0"), Standing::Released);
+        cluster.heal();
+        cluster.run(130);
+        cluster.assert_protected();
+        assert_eq!((cluster.harm().0, cluster.starts), (0, 0));
+    }
+}
+
+#[test]
+fn one_opening_costs_no_witness_for_good() {
+    let mut cluster = Cluster::armed(5, 0);
+    cluster.open_by_hand(4);
+    cluster.run(80);
+    cluster.assert_protected();
+    assert!(cluster.report(4).peers[..4].iter().all(|record| record.is_timed));
+}
+
+#[test]
+fn an_opening_that_cannot_be_stored_prevents_bars_too() {
+    let mut cluster = Cluster::armed(3, 0);
+    cluster.cut(|_, _| true);
+    cluster.members[1].server.trouble = Trouble::DiskFails;
+    cluster.open_by_hand(1);
+    assert!(!cluster.report(1).peers[0].is_timed);
+    cluster.members[1].server.trouble = Trouble::None;
+    cluster.run(3);
+    assert!(!cluster.members[1].server.disk.as_ref().unwrap().peers[0].is_timed);
+}

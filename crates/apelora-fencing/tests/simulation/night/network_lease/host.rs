@@ -34,6 +34,8 @@ pub(crate) struct Machine {
     /// The start of the server's boot that the kernel belongs to.
     pub(super) on_at: u64,
     pub(super) dead_until: u64,
+    /// Identifies the latest use of `open-valve`. It is on the disk.
+    pub(super) opening: Option<u32>,
     /// The time until which a new system has no Apelora.
     pub(super) bare_until: u64,
     pub(super) frozen_until: u64,
@@ -72,6 +74,7 @@ impl Machine {
             file,
             on_at: 0,
             dead_until: 0,
+            opening: None,
             bare_until: 0,
             frozen_until: 0,
             stops_for: None,
@@ -112,6 +115,9 @@ impl Machine {
         agent.set_hindrance((now < self.hindered_until).then_some("a device is not covered; remove it"));
         if agent.stored().roster != *self.file {
             agent.on_roster(time, &self.file, seat, &mut self.host);
+        }
+        if let Some(opening) = self.opening {
+            agent.on_opening(opening, &mut self.host);
         }
         agent.tick(time, &mut self.host);
         if let Some(pause) = self.stops_for.take_if(|_| agent.is_done(time)) {

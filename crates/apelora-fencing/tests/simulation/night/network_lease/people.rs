@@ -46,7 +46,9 @@ impl NetworkLease {
             return false;
         }
         let machine = &mut self.machines[n];
-        let host = &mut machine.host;
+        let (host, opening) = (&mut machine.host, night.now as u32);
+        machine.opening = Some(opening);
+        machine.agent.iter_mut().for_each(|agent| agent.on_opening(opening, host));
         if host.valve.is_some() || !host.may_incus_run || host.disk.as_ref().is_some_and(|it| it.is_armed) {
             (host.valve, host.may_incus_run, host.is_opened_by_hand) = (None, true, true);
             machine.agent.iter_mut().for_each(apelora_lease::Agent::on_opened_by_hand);

@@ -75,7 +75,51 @@ fn add_lease(seed: u64, night: &mut Night, script: &mut Script) -> Rng {
             add(when + rng.range(5_000..200_000), Fault::Lease(LeaseFault::NewRoster), n);
         }
     }
+    add_people(&mut rng, script, (at, victim), servers);
     rng
+}
+
+/// Adds what people do after the failure of `victim` at `at`. All of it follows the manual.
+fn add_people(rng: &mut Rng, script: &mut Script, (at, victim): (u64, usize), servers: usize) {
+    let mut add = |at, fault, n| script.push((at, ScriptEvent::Fault(fault, n)));
+    let (later, other) = (at + rng.range(60_000..200_000), rng.index(servers));
+    match rng.range(0..8) {
+        0 => {
+            let back = later + rng.range(150_000..400_000);
+            add(later, Fault::Lease(LeaseFault::Reinstalled(rng.pick(&[0, 30_000, END]))), victim);
+            add(back, Fault::Instances(InstanceFault::Create), victim);
+            if rng.once_in(2) {
+                add(back, Fault::Lease(rng.pick(&[LeaseFault::SwitchedOn, LeaseFault::SwitchedOff])), victim);
+            }
+            let cut = back + rng.range(30_000..150_000);
+            let restart = rng.pick(&[LeaseFault::Killed(1_000), LeaseFault::AllKilled(1_000)]);
+            add(cut - rng.range(0..20_000), Fault::Lease(restart), other);
+            add(cut, Fault::Partition(Partition::ClusterAndWorkers), victim);
+        }
+        1 => {
+            let (lost, n) = (later.saturating_sub(100_000).max(20_000), rng.pick(&[victim, other]));
+            add(lost, Fault::Lease(LeaseFault::LostState), n);
+            add(lost + rng.range(0..200_000), Fault::Return, n);
+            add(lost + rng.range(100_000..400_000), Fault::Lease(LeaseFault::SwitchedOn), n);
+        }
+        2 => add(later, Fault::Lock(rng.range(10_000..400_000)), victim),
+        3 => add(later - 50_000, Fault::Lease(LeaseFault::OpenedAsAdvised), victim),
+        4 => {
+            // The switch fails, and the new one gets its cables one by one.
+            let from = at.saturating_sub(rng.range(0..60_000)).max(20_000);
+            let opened = from + rng.range(40_000..120_000);
+            add(opened, Fault::Lease(LeaseFault::OpenedAsAdvised), victim);
+            for n in 0..servers {
+                add(from, Fault::Partition(Partition::ClusterAndWorkers), n);
+                add(
+                    opened + if rng.once_in(3) { rng.range(0..500_000) } else { rng.range(0..60_000) },
+                    Fault::Reconnect,
+                    n,
+                );
+            }
+        }
+        _ => {}
+    }
 }
 
 fn honest(seed: u64, verbose: bool) -> (Night, Script) {
@@ -110,7 +154,9 @@ pub(crate) fn with_lies(seed: u64, verbose: bool) -> (Night, Script) {
 }
 
 /// Situations that must occur in both kinds of night.
-const GOALS: [&str; 14] = [
+const GOALS: [&str; 16] = [
+    "a server was reinstalled",
+    "a person opened a closed valve as advised",
     "cut-off",
     "barred",
     "barred after a proof",
