@@ -131,6 +131,8 @@ pub struct Agent {
     /// Whether a peer has barred this boot while the member was released. If it armed, it would have to reboot.
     is_refused: bool,
     arm_from: Time,
+    /// When it last heard too few peers for a lease.
+    deaf_at: Time,
     ask_at: Time,
     barred_at: Option<Time>,
     stopping_since: Option<Time>,
@@ -189,6 +191,7 @@ impl Agent {
             is_superseded: false,
             is_refused: false,
             arm_from: now,
+            deaf_at: now,
             ask_at: now,
             stopping_since: None,
             wished: None,

@@ -101,6 +101,11 @@ impl Agent {
         let could_release = self.heard(now, 2 * ASK_INTERVAL, |_| true) >= peers_for_lease(members);
         let is_deserted = self.heard(now, SILENCE, |peer| !peer.is_witness)
             > members.saturating_sub(1 + peers_for_proof(members));
+        if !could_release {
+            self.deaf_at = now;
+        }
+        // When a link comes back, the peers' answers arrive one after the other.
+        let has_heard_all = is_deserted || is_doubted || now >= self.deaf_at + 2 * ASK_INTERVAL;
         let is_wanted = self.stored.is_wished_armed
             && self.stored.roster.phase == Phase::On
             && self.hindrance.is_none()
@@ -115,7 +120,7 @@ impl Agent {
             return;
         }
         if self.stored.is_timed {
-            if !is_wanted || self.valve.is_none() || (lacks_witnesses && could_release) {
+            if !is_wanted || self.valve.is_none() || (lacks_witnesses && could_release && has_heard_all) {
                 self.begin_turn(now, false, host);
             }
         } else if is_wanted && is_provable && now >= self.arm_from && self.is_released() {

@@ -389,3 +389,15 @@ fn an_opening_that_cannot_be_stored_prevents_bars_too() {
     cluster.run(3);
     assert!(!cluster.members[1].server.disk.as_ref().unwrap().peers[0].is_timed);
 }
+
+#[test]
+fn a_member_whose_link_comes_back_stays_armed() {
+    let mut cluster = Cluster::armed(3, 0);
+    cluster.cut(|a, b| a == 0 || b == 0);
+    cluster.run(20);
+    cluster.cut(|a, b| (a, b) == (2, 0));
+    cluster.run(3);
+    cluster.heal();
+    cluster.run(5);
+    assert_eq!(cluster.report(0).valve, Valve::Open);
+}
