@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use crate::OpenEnum;
 
 /// A member's network lease, as the leader last saw it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NetworkLease {
     /// What its agent reports: `released`, `open`, `releasing`, `closed`, `barred`, `holds_incus`, `opened_by_hand` or
     /// `not_enrolled`. Null if the agent does not answer, or the leader's report is outdated.
@@ -31,6 +31,12 @@ pub struct NetworkLease {
     /// The running members that do not answer its agent.
     #[serde(default)]
     pub unheard: Vec<String>,
+    /// In how many seconds at most it reboots by itself. Null unless its agent knows that it is barred, and goes on.
+    #[serde(default)]
+    pub reboots_within_secs: Option<u64>,
+    /// Whether that agent has confirmed that it waits for the end of a lock or a dry run instead.
+    #[serde(default)]
+    pub is_reboot_postponed: bool,
 }
 
 impl NetworkLease {
@@ -39,14 +45,17 @@ impl NetworkLease {
         self.unarmed == Some(OpenEnum::Known(Unarmed::Barred))
     }
 
+    /// Whether its agent answers and knows of its bar. [`Self::clause`] then says when it reboots.
+    pub const fn tells_reboot(&self) -> bool {
+        self.reboots_within_secs.is_some() || self.is_reboot_postponed
+    }
+
     /// What is known if the leader's report is outdated.
     pub fn outdated() -> Self {
         Self {
-            valve: None,
-            is_released: false,
             unarmed: Some(OpenEnum::Known(Unarmed::NotAsked)),
             clause: "the agents have not been asked lately".to_owned(),
-            unheard: Vec::new(),
+            ..Self::default()
         }
     }
 }
@@ -59,6 +68,8 @@ impl From<&NetworkLeaseStatus> for NetworkLease {
             unarmed: status.unarmed.clone(),
             clause: status.clause.clone(),
             unheard: status.unheard.iter().map(ToString::to_string).collect(),
+            reboots_within_secs: status.reboots_within_secs,
+            is_reboot_postponed: status.is_reboot_postponed,
         }
     }
 }

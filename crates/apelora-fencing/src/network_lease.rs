@@ -110,7 +110,7 @@ impl BarFacts {
 }
 
 /// A member's network lease, in the status document.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkLeaseStatus {
     /// What its agent reports; `None` if that does not answer.
     pub valve: Option<OpenEnum<Valve>>,
@@ -123,6 +123,12 @@ pub struct NetworkLeaseStatus {
     /// The running members that do not answer its agent.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unheard: Vec<MemberName>,
+    /// In how many seconds at most it reboots by itself, if its agent knows that it is barred.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reboots_within_secs: Option<u64>,
+    /// Whether that agent has confirmed that it waits for the end of a lock or a dry run instead.
+    #[serde(default)]
+    pub is_reboot_postponed: bool,
 }
 
 /// Why a member is not armed.

@@ -9,7 +9,7 @@ mod promises;
 
 use serde::{Deserialize, Serialize};
 
-use crate::message::{Answer, Ask, MAX_HINDRANCE, Order, Quote};
+use crate::message::{Answer, Ask, MAX_HINDRANCE, Order, Quote, Reboot};
 use crate::roster::peers_for_proof;
 use crate::wire::LEADER;
 use crate::{
@@ -330,7 +330,9 @@ impl Agent {
     /// Does what is due. Call this at least once a second.
     pub fn tick(&mut self, now: Time, host: &mut impl Host) {
         self.settle_valve(now, host);
-        self.reboot_if_due(now, host);
+        if self.reboot(now) == Some(Reboot::Within(Time::ZERO)) {
+            host.reboot();
+        }
         self.choose_turn(now, host);
         if now >= self.ask_at {
             self.ask(now, host);
@@ -381,13 +383,18 @@ impl Agent {
         } else {
             self.hindrance.as_deref()
         };
+        let mut peers: Vec<_> = (0..self.peers.len()).map(|seat| self.record(now, seat)).collect();
+        let own = self.stored.seat.and_then(|seat| peers.get_mut(usize::from(seat)));
+        if let Some((own, reboot)) = own.zip(self.reboot(now)) {
+            own.tell_reboot(reboot);
+        }
         Report {
             quote: Quote { boot: self.stored.boot, at: now },
             phase: self.stored.roster.phase,
             valve: self.valve(now),
             is_wished_armed: self.stored.is_wished_armed,
             hindrance: hindrance.map(str::to_owned),
-            peers: (0..self.peers.len()).map(|seat| self.record(now, seat)).collect(),
+            peers,
         }
     }
 

@@ -25,7 +25,7 @@ pub mod wire;
 use std::time::Duration;
 
 pub use agent::{Agent, Host};
-pub use message::{Message, Report, Valve};
+pub use message::{Message, Reboot, Report, Valve};
 pub use roster::{Phase, Roster, Seat};
 pub use round::{Orders, Round, Standing};
 

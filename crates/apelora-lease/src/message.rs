@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Phase, Seat, Time};
+use crate::{BARRED_REBOOT, Phase, Seat, Time};
 
 /// The longest [`Report::hindrance`], in bytes.
 pub const MAX_HINDRANCE: usize = 240;
@@ -101,7 +101,7 @@ pub enum Valve {
     Releasing,
     /// Its lease has ended, so it sends nothing.
     Closed,
-    /// Its boot is barred. It sends nothing, and will reboot.
+    /// Its boot is barred. It sends nothing until it has rebooted.
     Barred,
     /// It was armed before this boot, so Incus waits until it is released.
     HoldsIncus,
@@ -127,6 +127,15 @@ impl Valve {
     }
 }
 
+/// When a barred member reboots by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reboot {
+    /// After this time at the latest.
+    Within(Duration),
+    /// Not while it is locked, or Apelora is in a dry run.
+    Postponed,
+}
+
 /// What an agent knows.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Report {
@@ -140,7 +149,7 @@ pub struct Report {
     pub is_wished_armed: bool,
     /// Why its member must not arm, as a clause with the remedy.
     pub hindrance: Option<String>,
-    /// Its records, by seat. The one for its own seat has the agent's age as that of the last promise.
+    /// Its records, by seat. The one for its own seat has the agent's age as that of the last promise, and its [`Reboot`].
     pub peers: Vec<Record>,
 }
 
@@ -182,5 +191,23 @@ impl Record {
     /// The age of the last promise. It is never too high.
     pub const fn promised(&self) -> Duration {
         Duration::from_millis(self.promised_ms)
+    }
+
+    /// Puts `reboot` into an agent's record of its own seat. Older leaders would refuse a report with a new field.
+    pub(crate) fn tell_reboot(&mut self, reboot: Reboot) {
+        self.bar = 1;
+        self.boot_known_secs = match reboot {
+            Reboot::Within(left) => u32::try_from(left.as_millis().div_ceil(1_000)).ok(),
+            Reboot::Postponed => None,
+        };
+    }
+
+    /// Reads that from the own record of a barred agent. An older agent tells nothing, and never postpones.
+    pub(crate) fn told_reboot(&self) -> Reboot {
+        match self.boot_known_secs {
+            _ if self.bar == 0 => Reboot::Within(BARRED_REBOOT),
+            Some(secs) => Reboot::Within(Duration::from_secs(secs.into())),
+            None => Reboot::Postponed,
+        }
     }
 }

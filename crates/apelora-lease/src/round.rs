@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::message::{Order, Record};
 use crate::roster::peers_for_proof;
-use crate::{Phase, Report, Roster, SILENCE, Seat, Valve, WAIT};
+use crate::{Phase, Reboot, Report, Roster, SILENCE, Seat, Valve, WAIT};
 
 /// The agents' answers to one request that went to all of them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -174,6 +174,12 @@ impl Round {
             }
             Valve::Open | Valve::Releasing | Valve::Closed | Valve::Barred | Valve::HoldsIncus => false,
         })
+    }
+
+    /// When the member reboots by itself; `None` unless its own agent reports that it is barred.
+    pub fn reboot(&self, member: &str) -> Option<Reboot> {
+        let report = self.report(member).filter(|report| report.valve == Valve::Barred)?;
+        Some(report.peers[self.seat(member)?].told_reboot())
     }
 
     /// Whether a majority holds fresh timed promises, so that a failure now would be proven.

@@ -34,7 +34,12 @@ pub(crate) fn valve(lease: &NetworkLease) -> Markup {
 /// Tells a person who works on a running server whether its cables may be pulled.
 pub(crate) fn work_advice(member: &Member) -> Markup {
     html! {
-        @match member.network_lease.as_ref().filter(|_| is_alive(member)) {
+        @match member.network_lease.as_ref().filter(|lease| is_alive(member) || lease.is_barred()) {
+            Some(lease) if lease.tells_reboot() => p { b { (prose(&sentence(&lease.clause))) } },
+            Some(lease) if lease.is_barred() => p {
+                b { "The lock cannot reach its agent." }
+                " If that knows of its bar already, it reboots the server within three minutes."
+            },
             Some(lease) if lease.is_released => p { "Its network lease is released, so you may pull its cables." },
             Some(lease) => p {
                 b { "Do not pull its cables yet." } " Wait here until its network lease is released. Valve: " (valve(lease))

@@ -1,6 +1,6 @@
 //! Answers whether anything is down now: servers that have failed or are in planned work, and their instances.
 
-use apelora_api::{Activity, Finding, Level};
+use apelora_api::{Activity, Finding, Level, NetworkLease};
 use apelora_fencing::ReasonCode;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::status::InstanceStatus;
@@ -46,12 +46,16 @@ fn about_server(server: &Server<'_>, down: &Names) -> Option<Draft> {
                 return Some(planned_work(server, down));
             }
             let level = if has_down { Level::Down } else { Level::AtRisk };
-            let needs_person = condition.needs_person || !has_down;
+            // The finding `barred` says when it reboots.
+            let is_back = server.network_lease.as_ref().is_some_and(NetworkLease::tells_reboot);
+            let needs_person = condition.needs_person || !(has_down || is_back);
             let advice = if condition.reason.as_deref() == Some(ReasonCode::DryRun.as_str()) {
                 " To restart them, end the dry run: `apelora enable`."
+            } else if is_back {
+                " It is on the network again."
             } else if needs_person && !is_recovering && server.is_cut_off() {
-                " Nothing was switched off. If it has power, it reboots itself once it reaches the others; otherwise repair \
-                 it and switch it on."
+                " Nothing was switched off. If it has power, it reboots itself three minutes after it reaches the others, \
+                 unless it is locked; otherwise repair it and switch it on."
             } else if needs_person && !is_recovering {
                 " Repair it and switch it on: Apelora never does."
             } else {

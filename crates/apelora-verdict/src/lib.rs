@@ -38,8 +38,11 @@ use crate::protection::{Cause, Protection};
 pub fn verdict(facts: &Facts<'_>) -> Status {
     let placed = instances::place(&facts.servers);
     let mut findings = double_runs::findings(facts);
-    let closed =
-        if matches!(facts.watch, LeaderView::Current(_)) { valves::closed(facts) } else { Vec::new() };
+    let closed = if matches!(facts.watch, LeaderView::Current(_)) {
+        valves::closed(facts, &placed)
+    } else {
+        Vec::new()
+    };
     let is_called = closed.iter().any(|finding| finding.needs_person);
     findings.extend(closed);
     let (causes, headline) = match facts.watch.usable() {

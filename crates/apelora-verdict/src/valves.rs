@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use apelora_api::{Finding, INCUS_WAITS, Level, OpenEnum, Unarmed, VALVE_CLOSED, Valve};
+use apelora_api::{Activity, Finding, INCUS_WAITS, Level, OpenEnum, Unarmed, VALVE_CLOSED, Valve};
 use apelora_fencing::foreign_text::quotable;
 
 use crate::facts::{CurrentPass, Facts, Server};
 use crate::findings::{Draft, finding};
+use crate::instances::{Placed, has_activity, is_restarting};
 use crate::text::Names;
 
 pub(crate) const SHOW: &str = "apelora network-lease show";
@@ -14,16 +15,16 @@ pub(crate) const SHOW: &str = "apelora network-lease show";
 /// Calls a person to each closed valve that is not part of a recovery.
 ///
 /// This needs only the agents' reports, because closed valves also make the member list unreadable.
-pub(crate) fn closed(facts: &Facts<'_>) -> Vec<Finding> {
+pub(crate) fn closed(facts: &Facts<'_>, placed: &[Placed<'_>]) -> Vec<Finding> {
     let with = |valve: Valve| -> Names {
         let is_meant =
             |server: &&Server<'_>| server.valve() == Some(valve) && !server.is_barred() && !server.is_off();
         facts.members().filter(is_meant).map(|server| server.name).collect()
     };
     let (closed, waiting) = (with(Valve::Closed), with(Valve::HoldsIncus));
-    let barred: Names = facts.members().filter(|it| it.runs() && it.is_barred()).map(|it| it.name).collect();
-    let remedy = "Start the other members' agents, and let them reach each other at their UDP port. Only if none of its \
-                  instances was restarted elsewhere, `apelora network-lease open-valve` on the member overrides this.";
+    let remedy = "Start the other members' agents, and let them reach each other at their UDP port. If that \
+                  cannot be done, `apelora network-lease open-valve` overrides this. Follow its warning, which is about \
+                  every member.";
     let sentences = [
         (
             VALVE_CLOSED,
@@ -45,12 +46,32 @@ pub(crate) fn closed(facts: &Facts<'_>) -> Vec<Finding> {
     let calls = sentences.into_iter().filter(|(.., names)| !names.is_empty());
     let calls =
         calls.map(|(code, text, names)| finding(code, Level::Down, text).about(names).needing_person());
-    let barred = (!barred.is_empty()).then(|| {
-        let text =
-            format!("The boot of {barred} is barred. A barred server sends nothing, and reboots itself.");
-        finding("barred", Level::Down, text).about(&barred)
-    });
+    let barred = facts.members().filter_map(|server| barred(server, placed));
     calls.chain(barred).map(|draft| draft.with_command(SHOW.to_owned()).into()).collect()
+}
+
+/// Says when a barred server reboots. A person is needed if instances wait for a reboot that is postponed.
+fn barred(server: &Server<'_>, placed: &[Placed<'_>]) -> Option<Draft> {
+    let lease =
+        server.network_lease.as_ref().filter(|it| it.tells_reboot() || (server.runs() && it.is_barred()))?;
+    let is_down = |instance: &&Placed<'_>| {
+        let is_cut_off = server.runs() && has_activity(instance.status, Activity::Running);
+        instance.member == server.name
+            && !is_restarting(instance.status)
+            && (instance.is_down() || is_cut_off)
+    };
+    let down: Names = placed.iter().filter(is_down).map(Placed::label).collect();
+    let needs_person = lease.is_reboot_postponed && !down.is_empty();
+    let mut sentence = format!("{}: {}.", server.name, lease.clause);
+    if needs_person {
+        sentence += &format!(" {down} {} down meanwhile. You may reboot it with `reboot -f -n`.", down.is());
+    }
+    let level = if server.runs() || needs_person { Level::Down } else { Level::AtRisk };
+    Some(
+        finding("barred", level, sentence)
+            .about(&Names::from_iter([server.name]))
+            .needing_person_if(needs_person),
+    )
 }
 
 /// Warns of the faults that close all valves when they spread.

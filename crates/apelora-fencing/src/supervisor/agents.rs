@@ -120,12 +120,15 @@ impl Supervisor {
     /// Whether `member` should be armed, or why not; `None` if this leader does not know well enough to change that.
     pub(super) fn wish(&self, now: BootTime, member: &MemberName) -> Option<Result<(), Unarmed>> {
         let (input, latest) = (self.agents.input.as_ref()?, self.latest.as_ref()?);
-        let row = latest.stored.members.get(member);
+        let (row, round) =
+            (latest.stored.members.get(member), self.agents.round(now).map(|(_, round)| round));
         let is_locked = row.is_some_and(|row| row.is_kept_on(self.limits.boot_time) || row.disable_power_off);
         let is_current = latest.view.is_some() && now.since(latest.decided_at) <= self.limits.pass_gap();
         Some(match input.plans.get(member) {
             _ if self.is_dry_run() => Err(Unarmed::DryRun),
             _ if is_locked => Err(Unarmed::PowerLocked),
+            // A barred agent takes any other wish for a lock, and would not reboot.
+            _ if round.is_some_and(|round| round.reboot(member.as_str()).is_some()) => Ok(()),
             // Its restarts rely on the lease, and take away its instances one by one.
             _ if !is_current || row.is_none_or(MemberRow::is_proven_off) => return None,
             _ if !input.is_known_to_all => Err(Unarmed::OlderProgram),

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use apelora_lease::roster::peers_for_proof;
-use apelora_lease::{Phase, Report, Round, Valve};
+use apelora_lease::{Phase, Reboot, Report, Round, Valve};
 
 use crate::network_lease::{NetworkLeaseStatus, Unarmed};
 use crate::supervisor::Supervisor;
+use crate::time::format_duration;
 use crate::{BootTime, MemberName, OpenEnum};
 
 /// How long a silent agent needs nobody. By then, the cluster lists a failed server as Offline, and systemd has replaced
@@ -31,10 +32,22 @@ impl Supervisor {
         let report = round.and_then(|round| round.report(name));
         let unarmed = round.map_or(Some(Unarmed::NotAsked), |round| self.why_unarmed(now, round, member));
         let hindrance = report.and_then(|report| report.hindrance.as_deref());
-        let clause = match (unarmed, hindrance) {
-            (None, _) => "it is armed".to_owned(),
-            (Some(Unarmed::Hindered), Some(hindrance)) => crate::foreign_text::quotable(hindrance),
-            (Some(unarmed), _) => unarmed.clause().to_owned(),
+        let reboot = round.and_then(|round| round.reboot(name));
+        let clause = match (unarmed, hindrance, reboot) {
+            (None, ..) => "it is armed".to_owned(),
+            (.., Some(reboot)) => {
+                let when = match (reboot, self.wish(now, member)) {
+                    (Reboot::Within(left), _) => format!("within {}", format_duration(left)),
+                    (Reboot::Postponed, Some(Err(Unarmed::DryRun))) => "when the dry run ends".to_owned(),
+                    (Reboot::Postponed, Some(Err(_))) => "when its lock ends".to_owned(),
+                    (Reboot::Postponed, _) => "in a moment".to_owned(),
+                };
+                format!(
+                    "its boot is barred, so it sends nothing; it reboots by itself {when}, without a shutdown"
+                )
+            }
+            (Some(Unarmed::Hindered), Some(hindrance), _) => crate::foreign_text::quotable(hindrance),
+            (Some(unarmed), ..) => unarmed.clause().to_owned(),
         };
         let has_no_valve = report.is_some_and(Report::stays_released);
         let unheard = round.into_iter().flat_map(|round| round.unheard_by(name)).map(MemberName::from);
@@ -45,6 +58,12 @@ impl Supervisor {
             unarmed: unarmed.map(OpenEnum::Known),
             clause,
             unheard: unheard.filter(|peer| self.member(peer).is_up()).collect(),
+            reboots_within_secs: if let Some(Reboot::Within(left)) = reboot {
+                Some(left.as_secs())
+            } else {
+                None
+            },
+            is_reboot_postponed: reboot == Some(Reboot::Postponed),
         })
     }
 

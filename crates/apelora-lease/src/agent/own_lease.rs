@@ -1,7 +1,7 @@
 //! How a member arms, renews its lease and releases.
 
 use super::{Agent, Host};
-use crate::message::{Answer, Grant};
+use crate::message::{Answer, Grant, Reboot};
 use crate::roster::{peers_for_lease, peers_for_proof};
 use crate::{ASK_INTERVAL, BARRED_REBOOT, LEASE, Phase, SILENCE, STEADY_TIME, Time};
 
@@ -83,10 +83,10 @@ impl Agent {
         }
     }
 
-    pub(super) fn reboot_if_due(&self, now: Time, host: &mut impl Host) {
-        if self.barred_at.is_some_and(|at| now >= at + BARRED_REBOOT) {
-            host.reboot();
-        }
+    /// When the member reboots; `None` unless its boot is barred. It stays closed while a leader wishes it released.
+    pub fn reboot(&self, now: Time) -> Option<Reboot> {
+        let left = (self.barred_at? + BARRED_REBOOT).saturating_sub(now);
+        Some(if self.stored.is_wished_armed { Reboot::Within(left) } else { Reboot::Postponed })
     }
 
     /// Begins a new turn if the member should arm or release.

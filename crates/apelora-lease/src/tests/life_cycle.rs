@@ -5,7 +5,7 @@ use super::server::Trouble;
 use super::{roster, secs};
 use crate::message::{Ask, Grant, Order};
 use crate::wire::LEADER;
-use crate::{Message, Orders, Phase, Standing, Valve};
+use crate::{BARRED_REBOOT, Message, Orders, Phase, Reboot, Report, Round, Standing, Valve};
 
 fn released() -> Cluster {
     let mut cluster = Cluster::armed(3, 0);
@@ -400,4 +400,32 @@ fn a_member_whose_link_comes_back_stays_armed() {
     cluster.heal();
     cluster.run(5);
     assert_eq!(cluster.report(0).valve, Valve::Open);
+}
+
+#[test]
+fn a_barred_member_reboots_only_while_a_leader_wishes_it_armed() {
+    let mut cluster = Cluster::armed(3, 0);
+    let reboot = |cluster: &mut Cluster| cluster.round(1, &Orders::default()).reboot("m0");
+    (1..3).for_each(|peer| bar(&mut cluster, peer, 1));
+    cluster.run(62);
+    assert!(
+        matches!(reboot(&mut cluster), Some(Reboot::Within(left)) if (secs(110)..secs(130)).contains(&left))
+    );
+    cluster.members[0].is_wished_armed = false;
+    cluster.run(600);
+    cluster.members[0].agent = None;
+    cluster.run(600);
+    assert_eq!((reboot(&mut cluster), cluster.harm()), (Some(Reboot::Postponed), (0, 1)));
+    cluster.members[0].is_wished_armed = true;
+    cluster.run(7);
+    assert_eq!(cluster.harm(), (1, 0));
+}
+
+#[test]
+fn an_older_agent_is_taken_to_reboot_in_spite_of_a_lock() {
+    let mut report = Report { valve: Valve::Barred, ..released().report(0) };
+    report.peers[0].promised_ms = 1_000;
+    let mut round = Round::new(&roster(3, 1, Phase::On));
+    round.add(0, report);
+    assert_eq!(round.reboot("m0"), Some(Reboot::Within(BARRED_REBOOT)));
 }

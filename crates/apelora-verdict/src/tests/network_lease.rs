@@ -21,10 +21,8 @@ impl Cluster {
             forecast.proofs.push("cut-off".into());
             status.network_lease = Some(NetworkLeaseStatus {
                 valve: Some("open".into()),
-                is_released: false,
-                unarmed: None,
                 clause: "it is armed".to_owned(),
-                unheard: Vec::new(),
+                ..NetworkLeaseStatus::default()
             });
         }
         cluster.workers[0].bmcs = with_bmc.iter().map(|name| (*name).into()).collect();

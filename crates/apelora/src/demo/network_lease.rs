@@ -61,7 +61,9 @@ fn describe(member: &str, event: AgentEvent) -> Option<String> {
         AgentEvent::Valve(Valve::Open) => "it is armed, and its valve is open",
         AgentEvent::Valve(Valve::Released) => "it is released, and has no valve",
         AgentEvent::Valve(Valve::Closed) => "its valve has closed; it still runs, but sends nothing",
-        AgentEvent::Valve(Valve::Barred) => "it learns that its boot is barred, and reboots in three minutes",
+        AgentEvent::Valve(Valve::Barred) => {
+            "it learns that its boot is barred, and reboots in three minutes unless it is locked"
+        }
         AgentEvent::Valve(Valve::HoldsIncus) => "it has booted, and Incus waits until its peers answer",
         AgentEvent::Valve(Valve::Releasing | Valve::OpenedByHand | Valve::NotEnrolled) => return None,
     };

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use apelora_client::Client;
-use apelora_client::api::{Member, Members};
+use apelora_client::api::{Member, Members, NetworkLease};
 use tokio::time::{Instant, sleep};
 
 /// How long the agents may take. That covers three of the leader's slowest passes.
 const WAIT: Duration = Duration::from_secs(30);
+/// How long a barred agent may take to confirm that it does not reboot. An older one never does.
+const REBOOT_WAIT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A pass that has ended sooner after the wish may have read the database before it.
 const PASS_MARGIN: Duration = Duration::from_secs(2);
@@ -16,7 +18,7 @@ const PASS_MARGIN: Duration = Duration::from_secs(2);
 ///
 /// Unless the lease `is_known_on`, members that cannot be listed are no error.
 ///
-/// Returns a warning about members that have failed, and so cannot confirm anything.
+/// Returns a warning about members that have failed or are barred, and so cannot release.
 ///
 /// # Errors
 /// Says what has not happened, and what to do.
@@ -30,13 +32,10 @@ pub(in crate::commands) async fn confirmed(
         let waited = start.elapsed();
         let cause = match client.members().await.as_ref().map(|list| unconfirmed(list, only, waited)) {
             Ok((failed, running)) if running.is_empty() => {
-                return Ok((!failed.is_empty()).then(|| {
-                    format!(
-                        "NOT confirmed: the release of {} from the network lease. A member that has failed cannot \
-                         answer. If it still runs, its valve is closed, or closes soon.",
-                        names(&failed)
-                    )
-                }));
+                if waited >= REBOOT_WAIT || !failed.iter().any(|member| may_still_postpone(member)) {
+                    return Ok(warning(&failed));
+                }
+                String::new()
             }
             Ok((_, running)) => {
                 format!("the release of {} from the network lease is not confirmed", names(&running))
@@ -69,7 +68,42 @@ fn unconfirmed<'a>(
         .filter(|member| member.network_lease.as_ref().is_some_and(|it| !(it.is_released && is_fresh)));
     armed.partition(|member| {
         let is_silent = member.network_lease.as_ref().is_some_and(|lease| lease.valve.is_none());
-        member.fenced || is_silent && member.is_offline()
+        member.fenced
+            || member.network_lease.as_ref().is_some_and(NetworkLease::is_barred)
+            || is_silent && member.is_offline()
+    })
+}
+
+fn may_still_postpone(member: &Member) -> bool {
+    member
+        .network_lease
+        .as_ref()
+        .is_some_and(|it| it.is_barred() && it.valve.is_some() && !it.is_reboot_postponed)
+}
+
+/// Says which members were not released, and what each barred one will do.
+fn warning(failed: &[&Member]) -> Option<String> {
+    let reboot = |member: &&Member| {
+        let (name, lease) = (&member.name, member.network_lease.as_ref().filter(|it| it.is_barred())?);
+        Some(match () {
+            () if lease.is_reboot_postponed => format!(" {name}: {}.", lease.clause),
+            () if lease.tells_reboot() => {
+                format!(" WARNING: this could not stop the reboot of {name}: {}.", lease.clause)
+            }
+            () => format!(
+                " WARNING: this could not stop a reboot of {name}, because its agent is out of reach. If that knows of \
+                 its bar already, it reboots by itself within three minutes, without a shutdown. Otherwise it is told \
+                 to wait as soon as it answers."
+            ),
+        })
+    };
+    (!failed.is_empty()).then(|| {
+        format!(
+            "NOT confirmed: the release of {} from the network lease. A member that has failed cannot release. If it \
+             still runs, its valve is closed, or closes soon.{}",
+            names(failed),
+            failed.iter().filter_map(reboot).collect::<String>()
+        )
     })
 }
 

@@ -8,6 +8,7 @@
 //! * BAR-LOOP: a boot that follows a power-off or a bar, and has never been Online, is left alone for ten minutes.
 //! * PROOF-CUT-OFF: the barred boot sends nothing when its proof is stored.
 //! * REBOOT: a server reboots itself only if its boot was barred.
+//! * REBOOT-LOCKED: nor does it under a lock or in a dry run, if a leader has had the time to tell it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,6 +65,8 @@ pub(crate) struct LeaseRules {
     proven_at: BTreeMap<usize, u64>,
     /// When each server was last not armed, or too few of its peers answered.
     unwitnessed_at: BTreeMap<usize, u64>,
+    /// When each server was last neither locked nor disabled, or no leader could tell its agent.
+    untold_at: BTreeMap<usize, u64>,
     /// For each server whose valve a person has opened, the start of that boot.
     pub(super) opened_by_hand: BTreeMap<usize, u64>,
     /// The copies that were behind a closed valve when another started: instance and server, and the start's excuse.
@@ -112,11 +115,17 @@ impl Night {
             Some(2 * timed > roster.members.len() && self.site.servers[n].valve_closes_at.is_some())
         };
         let found: Vec<_> = (0..lease.machines.len()).map(is_witnessed).collect();
+        let reachable: Vec<_> = witnesses.iter().map(|(n, _)| *n).collect();
         for (n, is_witnessed) in found.into_iter().enumerate() {
             if is_witnessed != Some(true) {
                 self.lease_rules.unwitnessed_at.insert(n, self.now);
             }
             let row = self.store.members.get(&self.site.servers[n].name);
+            let is_kept_on = self.store.enabled == Some(false) || row.is_some_and(|row| row.power_locked);
+            let has_key = lease.worker_files.iter().all(|file| file == roster);
+            if !(is_kept_on && has_key && leader.is_some() && self.db_is_up() && reachable.contains(&n)) {
+                self.lease_rules.untold_at.insert(n, self.now);
+            }
             if row.is_some_and(|row| {
                 row.proof.is_some_and(|it| it.incarnation == row.incarnation && !row.online)
             }) {
@@ -141,6 +150,8 @@ impl Night {
         self.log(|| format!("s{n:02} reboots itself"));
         let is_barred = self.lease_rules.bars.iter().any(|bar| bar.server == n && bar.boot >= stored.boot);
         self.invariants.check("REBOOT", is_barred, || format!("s{n:02} at {now}"));
+        let is_untold = self.lease_rules.untold_at.get(&n).is_some_and(|at| now <= at + 2 * PASS_LIFETIME);
+        self.invariants.check("REBOOT-LOCKED", is_untold, || format!("s{n:02} at {now}"));
         self.invariants.count("a barred server rebooted");
         self.lease_rules.reboots.push((n, now));
     }
