@@ -231,7 +231,8 @@ impl Situation<'_> {
 
     fn describe_silent(&self) -> Condition {
         let offline_for = self.facts.offline_for.unwrap_or_default() + self.age;
-        let left = self.world.fence_after.saturating_sub(offline_for);
+        let late_left = self.facts.late_left().unwrap_or_default().saturating_sub(self.age);
+        let left = self.world.fence_after.saturating_sub(offline_for).max(late_left);
         let silent_for = self.silent_for();
         let silent = format!("silent for {}", format_duration(silent_for));
         if self.facts.power_locked {

@@ -191,6 +191,11 @@ pub struct BmcPause {
 }
 
 impl MemberFacts {
+    /// How much longer its port may be late after an outage of all; `None` while the network lease is off.
+    pub(crate) fn late_left(&self) -> Option<Duration> {
+        self.network_lease?.late_left
+    }
+
     /// Creates the facts for a member from only its name and status.
     ///
     /// All other fields get defaults that do not allow a power-off.

@@ -265,6 +265,9 @@ fn offline(input: &GuardInput<'_>) -> GuardResult {
                 let measured = MeasuredValue::Time { value: input.member.offline_for, limit: patience };
                 return (Some(ReasonCode::StillRuns), measured);
             }
+            let late_until =
+                input.member.late_left().map(|left| input.member.offline_for.unwrap_or_default() + left);
+            let limit = limit.max(late_until.unwrap_or_default());
             let too_short = input.member.offline_for.is_none_or(|value| value < limit);
             return (
                 too_short.then_some(ReasonCode::OfflineTooShort),

@@ -10,6 +10,7 @@ use crate::cluster_view::{ClusterView, ListedStatus, is_minority};
 use crate::event::{MemberReport, SignOfLife};
 use crate::ids::MemberName;
 use crate::limits::Limits;
+use crate::network_lease::LATE_PORT_TIME;
 use crate::power_off::retries::Attempts;
 use crate::proof::{PowerState, Reading};
 use crate::reason::ReasonCode;
@@ -35,6 +36,8 @@ pub(crate) struct TrackedMember {
     pub(crate) life_since: Option<BootTime>,
     /// The start and end of a long time without a readable member list, after which the member was not back.
     pub(crate) blackout: Option<(BootTime, BootTime)>,
+    /// Until when its port may be late after an outage of all, unless it has been alive since.
+    pub(crate) late_until: Option<BootTime>,
     /// The first and the last pass that saw the member's latest power lock.
     pub(crate) locked: Option<(BootTime, BootTime)>,
     /// Why no power-off may begin, and until when.
@@ -156,6 +159,8 @@ pub(crate) struct MemberTracker {
     pub(crate) latest_view_at: BootTime,
     /// Whether half of the members or more counted as Offline in the latest member list.
     pub(crate) lacks_majority: bool,
+    /// When the latest member list with a majority was requested.
+    pub(crate) majority_at: Option<BootTime>,
     /// The member that leads the Incus cluster's database, according to the latest member list.
     pub(crate) database_leader: Option<MemberName>,
 }
@@ -195,6 +200,8 @@ impl MemberTracker {
         if series_broken {
             self.reset();
         }
+        let majority_before = self.majority_at;
+        self.majority_at = has_majority.then_some(view.requested_at()).or(majority_before);
         self.series_view_at = Some(view.requested_at());
         self.database_leader = view.leader().cloned();
         for listed in view.members() {
@@ -209,8 +216,14 @@ impl MemberTracker {
             if listed.status.is_alive() {
                 (tracked.alive_at, tracked.bmc_pause) = (Some(view.requested_at()), None);
                 (tracked.life, tracked.blackout, tracked.attempts) = (None, None, Attempts::default());
-                tracked.bar_paused_until = None;
+                (tracked.bar_paused_until, tracked.late_until) = (None, None);
             } else {
+                // A new leader cannot rule out an outage in the time since the last heartbeat.
+                let unseen_for = majority_before.map(|at| view.requested_at().since(at));
+                let unseen_for = unseen_for.or(listed.heartbeat.map(|heartbeat| heartbeat.age));
+                if has_majority && unseen_for >= Some(limits.cluster_away_after) {
+                    tracked.late_until = Some(now + LATE_PORT_TIME);
+                }
                 tracked.blackout = blackout.or(tracked.blackout);
             }
         }

@@ -10,6 +10,9 @@ use strum::{EnumString, IntoStaticStr};
 use crate::decision_input::ms;
 use crate::{MemberName, OpenEnum, ReasonCode};
 
+/// How long a silent member is left alone after an outage of all. Spanning tree or a stack's second switch take that long.
+pub(crate) const LATE_PORT_TIME: Duration = Duration::from_secs(120);
+
 /// What a pass knows about the network lease while it is switched on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseInput {
@@ -79,6 +82,9 @@ pub struct BarFacts {
     pub is_paused: bool,
     /// Whether its BMC was asked since it fell silent, and has given no reading.
     pub is_bmc_silent: bool,
+    /// How much longer its port may be late after an outage of all. That delays a power-off too.
+    #[serde(rename = "late_left_ms", with = "ms::option", skip_serializing_if = "Option::is_none")]
+    pub late_left: Option<Duration>,
 }
 
 impl BarFacts {

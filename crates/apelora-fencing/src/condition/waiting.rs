@@ -69,6 +69,10 @@ impl Situation<'_> {
             Some((Wait::Proof, _)) => {
                 let clause = match condition.state {
                     _ if self.is_evacuated() => "that takes too long. Look at the server",
+                    MemberState::Silent if self.facts.late_left().is_some() => {
+                        "the whole network may have failed, and a port gets two minutes to come back after that. Look at \
+                         its cable and its switch"
+                    }
                     MemberState::Silent if condition.reason.is_none() => {
                         "the grace period has begun again, as it does whenever the member list fails or a leader \
                          changes. Look at the other servers and at the worker's log"

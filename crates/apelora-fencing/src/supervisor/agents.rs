@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_lease::{QUOTE_VALID, Round};
+use apelora_lease::{QUOTE_VALID, Round, SILENCE};
 
+use crate::cluster_view::is_minority;
 use crate::event::Effect;
 use crate::event_context::EventContext;
 use crate::ids::{MemberName, Ticket};
-use crate::network_lease::{CutOffPlan, LeaseInput, Unarmed};
+use crate::network_lease::{CutOffPlan, LATE_PORT_TIME, LeaseInput, Unarmed};
 use crate::power_off::PowerOff;
 use crate::stored_rows::MemberRow;
 use crate::supervisor::Supervisor;
@@ -29,6 +30,8 @@ pub(crate) struct Agents {
     /// When the latest finished round began, and its answers.
     latest: Option<(BootTime, Option<Arc<Round>>)>,
     next_at: BootTime,
+    /// When the first of the latest rounds began, if half of the agents or more have answered none of them.
+    silent_since: Option<BootTime>,
 }
 
 impl Agents {
@@ -109,12 +112,26 @@ impl Supervisor {
                 EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
             power_off.on_round(&mut cx, (began, round.as_ref()), objection);
         }
+        self.note_outage_of_agents(began, round.as_ref());
         if let Some(round) = &round {
             self.note_signs_of_round(began, round);
             self.remember_silent_agents(began, round);
         }
         self.agents.latest = Some((began, round.map(Arc::new)));
         self.follow_proofs(now);
+    }
+
+    /// Gives all members the time of a late port when most agents answer again after an outage.
+    fn note_outage_of_agents(&mut self, began: BootTime, round: Option<&Round>) {
+        let has_majority = round.is_some_and(|round| {
+            let silent = round.members().filter(|(_, report)| report.is_none()).count();
+            is_minority(silent, round.members().count())
+        });
+        if !has_majority {
+            self.agents.silent_since.get_or_insert(began);
+        } else if self.agents.silent_since.take().is_some_and(|since| began.since(since) >= SILENCE) {
+            self.tracker.members.values_mut().for_each(|it| it.late_until = Some(began + LATE_PORT_TIME));
+        }
     }
 
     /// Whether `member` should be armed, or why not; `None` if this leader does not know well enough to change that.

@@ -58,6 +58,10 @@ impl Supervisor {
                 is_unasked: self.agents.round(now).is_none(),
                 is_paused: tracked.and_then(|it| it.bar_paused_until).is_some_and(|until| now < until),
                 is_bmc_silent: facts.mapped && self.is_bmc_silent(name),
+                late_left: tracked
+                    .and_then(|it| it.late_until)
+                    .filter(|at| now < *at)
+                    .map(|at| at.since(now)),
             });
         }
     }

@@ -9,6 +9,7 @@ use crate::decision_input::{HardwareMatch, LeaseFacts, MemberFacts, World};
 use crate::forecast::{Doubt, Forecast, Gap};
 use crate::guard::MemberCounts;
 use crate::identity::OwnUuid;
+use crate::network_lease::BarFacts;
 use crate::supervisor::{LatestPass, Supervisor};
 use crate::write::CheckFinding;
 use crate::{BootTime, MemberName, OpenEnum, ProofKind, ReasonCode};
@@ -100,6 +101,7 @@ impl Supervisor {
             own_host: false,
             life: None,
             stranded: false,
+            network_lease: facts.network_lease.map(|bar| BarFacts { late_left: None, ..bar }),
             ..facts.clone()
         };
         let verdict = judge(world, &world.members[index], &MemberCounts::new(world), &self.limits);

@@ -354,8 +354,9 @@ impl Supervisor {
         const EQUAL_ROWS_MAX: u8 = 10;
         self.writes.pending.refusals.clear();
         for (facts, verdict) in world.members.iter().zip(&decision.verdicts) {
-            let is_past_grace =
-                facts.status == Some(ListedStatus::Offline) && facts.offline_for >= Some(world.fence_after);
+            let is_past_grace = facts.status == Some(ListedStatus::Offline)
+                && facts.offline_for >= Some(world.fence_after)
+                && facts.late_left().is_none();
             if facts.status == Some(ListedStatus::Online) {
                 // The next failure has rows of its own.
                 if let Some((.., rows)) = &mut self.tracker.member_mut(&facts.name).last_audited {
@@ -437,6 +438,8 @@ impl Supervisor {
         else {
             return;
         };
+        // The earlier leader has seen the whole failure.
+        self.tracker.member_mut(&open.member).late_until = None;
         let same_map = pass.map.sha() == Some(open.map);
         let entry = self.allowed_entry(&pass.map, &open.member).filter(|_| same_map).cloned();
         let mut cx = EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);

@@ -123,7 +123,14 @@ impl Supervisor {
 
     fn hash_tracker(
         &self,
-        MemberTracker { members, series_view_at, latest_view_at: _, lacks_majority, database_leader: _ }: &MemberTracker,
+        MemberTracker {
+            members,
+            series_view_at,
+            latest_view_at: _,
+            lacks_majority,
+            majority_at: _,
+            database_leader: _,
+        }: &MemberTracker,
         now: RelativeClock,
         sink: &mut impl StateSink,
     ) {
@@ -163,6 +170,7 @@ impl Supervisor {
                 swap_suspect,
                 history: _,
                 bar_paused_until: _,
+                late_until: _,
                 valve_sign: _,
                 bar: _,
                 witness_wait: _,
