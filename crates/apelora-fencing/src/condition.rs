@@ -241,7 +241,7 @@ impl Situation<'_> {
         }
         // A reading of On ends a proof at once, and the decision follows only in the next pass.
         let boot_left =
-            if self.facts.proof.is_some() { self.absence.boot_left } else { self.facts.boot_left };
+            if self.facts.proof.is_some() { self.absence.boot_left } else { self.facts.boot_wait() };
         if let Some(boot_left) = boot_left.filter(|left| !left.is_zero()) {
             return self.describe_booting(boot_left, silent_for);
         }
@@ -383,6 +383,11 @@ impl Situation<'_> {
         let left_text = format_duration(left);
         let until = time_of_day(self.now + left);
         let summary = match self.row.map(|row| row.boot) {
+            Some(Boot::Awaited) if self.facts.network_lease.is_some_and(|bar| bar.boot_left.is_some()) => {
+                format!(
+                    "booting, or still off: the whole cluster was down; it is not cut off for {left_text} more (until {until})"
+                )
+            }
             Some(Boot::Awaited) => format!(
                 "booting, or still off: the whole cluster was down; it is not switched off until {left_text} after its \
                  power is back"
@@ -400,8 +405,10 @@ impl Situation<'_> {
         } else {
             String::new()
         };
+        let is_awaited = self.row.is_some_and(|row| row.boot == Boot::Awaited);
+        let dark = if is_awaited && self.facts.network_lease.is_some() { " or stays dark" } else { "" };
         let sentence =
-            format!("{summary}{waiting}. If it hangs: `apelora member end-boot {}`", self.facts.name);
+            format!("{summary}{waiting}. If it hangs{dark}: `apelora member end-boot {}`", self.facts.name);
         Condition::new(MemberState::Booting, sentence).with_reason(ReasonCode::Booting.as_str())
     }
 

@@ -49,6 +49,8 @@ pub struct Verdict {
     pub findings: [Finding; GUARDS.len()],
     /// Whether its network lease allows a bar, apart from the guards; `None` while the lease is off.
     pub network_lease: Option<Result<(), ReasonCode>>,
+    /// Whether a bar has to wait for its boot.
+    pub awaits_boot: bool,
     /// What to do about the member.
     pub action: Action,
 }
@@ -61,7 +63,8 @@ impl Verdict {
 
     /// All reasons why the member's boot may not be barred, the guards' first; empty if it may.
     pub fn bar_refusals(&self) -> impl Iterator<Item = ReasonCode> {
-        let guards = self.findings.iter().filter(|f| f.guard.applies_to_bar()).filter_map(|f| f.refusal);
+        let applies = |f: &&Finding| f.guard.applies_to_bar() && (f.guard != Guard::Boot || self.awaits_boot);
+        let guards = self.findings.iter().filter(applies).filter_map(|f| f.refusal);
         guards.chain(self.network_lease.unwrap_or(Err(ReasonCode::NotArmed)).err())
     }
 
@@ -137,6 +140,7 @@ pub(crate) fn judge(
         action: choose_action(&findings, &input),
         findings,
         network_lease,
+        awaits_boot: member.boot_wait().is_some(),
     };
     // The BMC comes first, unless it has been tried already and would only cost time.
     let is_bmc_usable =

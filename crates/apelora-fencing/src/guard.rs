@@ -363,7 +363,11 @@ fn hardware(input: &GuardInput<'_>) -> GuardResult {
 fn boot(input: &GuardInput<'_>) -> GuardResult {
     match input.member.boot_left {
         Some(left) if !left.is_zero() => {
-            (Some(ReasonCode::Booting), MeasuredValue::Time { value: Some(left), limit: Duration::ZERO })
+            let wait = input
+                .member
+                .boot_wait()
+                .map(|left| MeasuredValue::Time { value: Some(left), limit: Duration::ZERO });
+            (Some(ReasonCode::Booting), wait.unwrap_or(MeasuredValue::Flag))
         }
         _ => (None, MeasuredValue::Flag),
     }

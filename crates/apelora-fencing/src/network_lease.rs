@@ -85,6 +85,9 @@ pub struct BarFacts {
     /// How much longer its port may be late after an outage of all. That delays a power-off too.
     #[serde(rename = "late_left_ms", with = "ms::option", skip_serializing_if = "Option::is_none")]
     pub late_left: Option<Duration>,
+    /// How much longer a bar waits for its boot after a power cut of all. A power-off waits for a reading of its BMC.
+    #[serde(rename = "boot_left_ms", with = "ms::option", skip_serializing_if = "Option::is_none")]
+    pub boot_left: Option<Duration>,
 }
 
 impl BarFacts {

@@ -153,7 +153,11 @@ impl StoredMember {
             (row.is_kept_on(boot_time), ReasonCode::PowerLocked),
             (self.disable_power_off, ReasonCode::PowerOffDisabled),
             (self.distrusted && !is_bar, ReasonCode::Distrusted),
-            (row.boot.time_left(boot_time).is_some(), ReasonCode::Booting),
+            // The row has no time for an awaited boot, so the leader counts that for a bar.
+            (
+                row.boot.time_left(boot_time).is_some() && !(is_bar && row.boot == Boot::Awaited),
+                ReasonCode::Booting,
+            ),
         ];
         flags.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)
     }

@@ -47,6 +47,9 @@ impl Supervisor {
                     && last_online.is_none_or(|online| online >= send.age)
             });
             let tracked = self.tracker.members.get(name);
+            let is_awaited = stored.members.get(name).is_some_and(|row| row.boot == Boot::Awaited)
+                && !matches!(standing, Standing::Released | Standing::Unknown);
+            let awaited_since = tracked.and_then(|it| it.history.booting_since).filter(|_| is_awaited);
             facts.network_lease = Some(BarFacts {
                 is_known_to_all: input.is_known_to_all,
                 armed_boot: if let Standing::Armed(boot) = standing { Some(boot) } else { None },
@@ -62,6 +65,7 @@ impl Supervisor {
                     .and_then(|it| it.late_until)
                     .filter(|at| now < *at)
                     .map(|at| at.since(now)),
+                boot_left: awaited_since.map(|since| self.limits.boot_time.saturating_sub(now.since(since))),
             });
         }
     }
