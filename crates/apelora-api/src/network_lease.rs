@@ -22,8 +22,8 @@ pub struct NetworkLease {
     /// Why a failure now would not be proven by its lease. Null if it is armed.
     ///
     /// One of `not_asked`, `not_in_roster`, `barred`, `outlived_bar`, `agent_just_silent`, `agent_silent`, `closed`,
-    /// `roster_changing`, `older_program`, `dry_run`, `power_locked`, `nothing_to_restart`, `bypassed`, `hindered`,
-    /// `too_few_peers`, `roster_outdated` and `arming`.
+    /// `roster_changing`, `older_program`, `dry_run`, `power_locked`, `peers_locked`, `nothing_to_restart`, `bypassed`,
+    /// `hindered`, `too_few_peers`, `roster_outdated` and `arming`.
     #[schema(value_type = Option<String>)]
     pub unarmed: Option<OpenEnum<Unarmed>>,
     /// Its state as a clause, such as "it is armed", with the remedy if one is needed.
@@ -37,6 +37,12 @@ pub struct NetworkLease {
     /// Whether that agent has confirmed that it waits for the end of a lock or a dry run instead.
     #[serde(default)]
     pub is_reboot_postponed: bool,
+    /// Whether it would lose its lease if all locked servers were unplugged. They may be, once it is released.
+    #[serde(default)]
+    pub needs_locked_peers: bool,
+    /// Whether the promises use only one network, whose failure then closes all valves.
+    #[serde(default)]
+    pub has_one_network: bool,
 }
 
 impl NetworkLease {
@@ -70,6 +76,8 @@ impl From<&NetworkLeaseStatus> for NetworkLease {
             unheard: status.unheard.iter().map(ToString::to_string).collect(),
             reboots_within_secs: status.reboots_within_secs,
             is_reboot_postponed: status.is_reboot_postponed,
+            needs_locked_peers: status.needs_locked_peers,
+            has_one_network: status.has_one_network,
         }
     }
 }

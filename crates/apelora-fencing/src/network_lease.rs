@@ -138,6 +138,12 @@ pub struct NetworkLeaseStatus {
     /// Whether that agent has confirmed that it waits for the end of a lock or a dry run instead.
     #[serde(default)]
     pub is_reboot_postponed: bool,
+    /// Whether it would lose its lease if all locked servers were unplugged. They may be, once it is released.
+    #[serde(default)]
+    pub needs_locked_peers: bool,
+    /// Whether the promises use only one network, whose failure then closes all valves.
+    #[serde(default)]
+    pub has_one_network: bool,
 }
 
 /// Why a member is not armed.
@@ -167,6 +173,8 @@ pub enum Unarmed {
     DryRun,
     /// It has a power lock, or `disable_power_off`.
     PowerLocked,
+    /// So many other members are locked that its valve would close if they were unplugged.
+    PeersLocked,
     /// None of its instances would restart elsewhere.
     NothingToRestart,
     /// The valve may not stop any of the instances that would restart.
@@ -206,6 +214,9 @@ impl Unarmed {
             }
             Self::DryRun => "it is released, because Apelora is in a dry run",
             Self::PowerLocked => "it is released, because it must not be switched off",
+            Self::PeersLocked => {
+                "it is released, because too few members would be left without the locked ones"
+            }
             Self::NothingToRestart => "it is released, because none of its instances would restart elsewhere",
             Self::Bypassed => {
                 "it is released, because its instances are not on Ceph, or have devices that send past the valve"

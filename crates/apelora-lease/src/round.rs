@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::message::{Order, Record};
-use crate::roster::peers_for_proof;
+use crate::roster::{peers_for_lease, peers_for_proof};
 use crate::{Phase, Reboot, Report, Roster, SILENCE, Seat, Valve, WAIT};
 
 /// The agents' answers to one request that went to all of them.
@@ -12,6 +12,7 @@ use crate::{Phase, Reboot, Report, Roster, SILENCE, Seat, Valve, WAIT};
 pub struct Round {
     generation: u64,
     phase: Phase,
+    has_one_network: bool,
     /// By seat.
     reports: Vec<(String, Option<Report>)>,
 }
@@ -61,7 +62,8 @@ impl Round {
     /// Begins a round in which nobody has answered.
     pub fn new(roster: &Roster) -> Self {
         let reports = roster.members.iter().map(|member| (member.name.clone(), None)).collect();
-        Self { generation: roster.generation, phase: roster.phase, reports }
+        let has_one_network = roster.members.iter().all(|member| member.addresses.len() == 1);
+        Self { generation: roster.generation, phase: roster.phase, has_one_network, reports }
     }
 
     /// Adds an answer to this round's request.
@@ -85,6 +87,11 @@ impl Round {
     /// The phase of the asker's roster.
     pub const fn phase(&self) -> Phase {
         self.phase
+    }
+
+    /// Whether no member of the roster has a second address.
+    pub const fn has_one_network(&self) -> bool {
+        self.has_one_network
     }
 
     /// The roster's members, each with its agent's report.
@@ -186,6 +193,18 @@ impl Round {
     pub fn is_protected(&self, member: &str) -> bool {
         matches!(self.standing(member), Standing::Armed(_))
             && self.timed(member).filter(|record| record.promised() < SILENCE).count() >= self.majority()
+    }
+
+    /// Whether the member would lose its lease without the peers that `may_leave` selects.
+    pub fn depends_on(&self, member: &str, may_leave: impl Fn(&str) -> bool) -> bool {
+        let peers = || self.members().filter(|(peer, _)| *peer != member);
+        let stays = |(peer, report): &(&str, Option<&Report>)| {
+            let answers = report.is_some_and(|report| report.valve != Valve::NotEnrolled);
+            !may_leave(peer) && (answers || self.records(peer).any(|(_, record)| record.answers))
+        };
+        self.has(member)
+            && peers().any(|(peer, _)| may_leave(peer))
+            && peers().filter(stays).count() < peers_for_lease(self.reports.len())
     }
 
     /// The peers that do not answer the member's agent.

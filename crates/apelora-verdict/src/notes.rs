@@ -14,6 +14,7 @@ use crate::facts::{CurrentPass, Facts, Server};
 use crate::findings::{Draft, finding};
 use crate::instances::{Placed, has_activity};
 use crate::text::Names;
+use crate::valves;
 
 /// Returns notes, which leave a protected cluster protected.
 pub(crate) fn about_cluster(
@@ -35,6 +36,7 @@ pub(crate) fn about_cluster(
         .chain(gaps(facts, leading.product))
         .chain(unknown_database(leading))
         .chain(storage_leases(leading))
+        .chain(valves::single_network(facts))
         .chain(immovable(facts, placed))
         .chain(left_stopped(placed, Activity::Running))
         .chain(left_stopped(placed, Activity::Stopped))

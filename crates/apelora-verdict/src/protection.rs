@@ -494,6 +494,7 @@ fn unarmed_remedy(why: Unarmed, clause: &str, has_bmc: bool, context: &RemedyCon
         }
         Unarmed::AgentJustSilent => Remedy::None("You are called if that lasts.".to_owned()),
         Unarmed::TooFewPeers if context.is_unsettled() => Remedy::None(WHEN_BACK.to_owned()),
+        Unarmed::PeersLocked => Remedy::None("That ends with their planned work.".to_owned()),
         // A finding about the valves calls the person.
         Unarmed::AgentSilent
         | Unarmed::OutlivedBar

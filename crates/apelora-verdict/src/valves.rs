@@ -93,6 +93,16 @@ pub(crate) fn warnings(facts: &Facts<'_>, leading: &CurrentPass<'_>) -> Vec<Find
         .collect()
 }
 
+/// Notes that the failure of one switch would cut off storage and guests that have networks of their own.
+pub(crate) fn single_network(facts: &Facts<'_>) -> Option<Draft> {
+    let sentence = "The network lease uses only the cluster's network. If that fails, all valves close, which stops the \
+                    traffic on every other network too. `apelora network-lease enable` offers those that the members share.";
+    let mut leases = facts.members().filter_map(|server| server.network_lease.as_ref());
+    leases
+        .any(|lease| lease.has_one_network)
+        .then(|| finding("single_network", Level::Protected, sentence.to_owned()))
+}
+
 /// The members that run without a lock, and are not armed for this reason.
 pub(crate) fn unarmed(facts: &Facts<'_>, why: Unarmed) -> Names {
     let is_meant = |server: &&Server<'_>| server.runs() && server.unarmed() == Some(why);

@@ -134,6 +134,13 @@ impl Supervisor {
         }
     }
 
+    /// Whether the member's valve would close if people unplugged all locked servers.
+    pub(super) fn needs_locked_peers(&self, now: BootTime, member: &MemberName) -> bool {
+        let is_locked =
+            |peer: &str| self.member(&MemberName::from(peer)).row().is_some_and(|row| row.power_locked);
+        self.agents.round(now).is_some_and(|(_, round)| round.depends_on(member.as_str(), is_locked))
+    }
+
     /// Whether `member` should be armed, or why not; `None` if this leader does not know well enough to change that.
     pub(super) fn wish(&self, now: BootTime, member: &MemberName) -> Option<Result<(), Unarmed>> {
         let (input, latest) = (self.agents.input.as_ref()?, self.latest.as_ref()?);
@@ -148,6 +155,7 @@ impl Supervisor {
             _ if round.is_some_and(|round| round.reboot(member.as_str()).is_some()) => Ok(()),
             // Its restarts rely on the lease, and take away its instances one by one.
             _ if !is_current || row.is_none_or(MemberRow::is_proven_off) => return None,
+            _ if self.needs_locked_peers(now, member) => Err(Unarmed::PeersLocked),
             _ if !input.is_known_to_all => Err(Unarmed::OlderProgram),
             None => return None,
             Some(CutOffPlan::Restarts) => Ok(()),

@@ -64,6 +64,8 @@ impl Supervisor {
                 None
             },
             is_reboot_postponed: reboot == Some(Reboot::Postponed),
+            needs_locked_peers: self.needs_locked_peers(now, member),
+            has_one_network: round.is_some_and(Round::has_one_network),
         })
     }
 

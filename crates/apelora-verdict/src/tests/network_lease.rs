@@ -66,6 +66,14 @@ fn an_armed_member_is_protected_without_a_bmc() {
 }
 
 #[test]
+fn a_single_network_gets_a_note() {
+    let mut cluster = Cluster::armed(&[]);
+    cluster.lease("s1").has_one_network = true;
+    cluster.assert(0, false, ALL_WELL);
+    assert!(cluster.sentence("single_network").contains("all valves close"));
+}
+
+#[test]
 fn nothing_new_is_said_while_the_lease_is_off() {
     let mut cluster = Cluster::new();
     cluster.member("s1").status.forecast.as_mut().unwrap().proofs.push("power-off".into());

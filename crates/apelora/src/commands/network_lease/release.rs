@@ -9,12 +9,14 @@ use tokio::time::{Instant, sleep};
 /// How long the agents may take. That covers three of the leader's slowest passes.
 const WAIT: Duration = Duration::from_secs(30);
 /// How long a barred agent may take to confirm that it does not reboot. An older one never does.
-const REBOOT_WAIT: Duration = Duration::from_secs(20);
+const FAILED_WAIT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A pass that has ended sooner after the wish may have read the database before it.
 const PASS_MARGIN: Duration = Duration::from_secs(2);
 
-/// Waits for `only`, or else for all members. Call it once the wish is stored. It returns at once while the lease is off.
+/// Waits for `only` and the members that need locked peers, or else for all members.
+///
+/// Call it once the wish is stored. It returns at once while the lease is off.
 ///
 /// Unless the lease `is_known_on`, members that cannot be listed are no error.
 ///
@@ -30,9 +32,13 @@ pub(in crate::commands) async fn confirmed(
     let start = Instant::now();
     loop {
         let waited = start.elapsed();
-        let cause = match client.members().await.as_ref().map(|list| unconfirmed(list, only, waited)) {
+        let list = client.members().await;
+        let cause = match list.as_ref().map(|list| unconfirmed(list, only, waited)) {
             Ok((failed, running)) if running.is_empty() => {
-                if waited >= REBOOT_WAIT || !failed.iter().any(|member| may_still_postpone(member)) {
+                // Only a pass that knows of the lock shows who needs the locked member.
+                let is_settled = list.as_ref().is_ok_and(|list| is_fresh(list, waited))
+                    && !failed.iter().any(|member| may_still_postpone(member));
+                if failed.is_empty() || is_settled || waited >= FAILED_WAIT {
                     return Ok(warning(&failed));
                 }
                 String::new()
@@ -61,17 +67,26 @@ fn unconfirmed<'a>(
     only: Option<&str>,
     waited: Duration,
 ) -> (Vec<&'a Member>, Vec<&'a Member>) {
-    let is_fresh =
-        list.leader.pass_age_secs.is_some_and(|age| age + PASS_MARGIN.as_secs_f64() <= waited.as_secs_f64());
-    let concerned = list.members.iter().filter(|member| only.is_none_or(|name| name == member.name));
+    let is_concerned = |member: &&Member| {
+        let needs_locked_peers = member.network_lease.as_ref().is_some_and(|it| it.needs_locked_peers);
+        only.is_none_or(|name| name == member.name || (needs_locked_peers && !has_failed(member)))
+    };
+    let is_fresh = is_fresh(list, waited);
+    let concerned = list.members.iter().filter(is_concerned);
     let armed = concerned
         .filter(|member| member.network_lease.as_ref().is_some_and(|it| !(it.is_released && is_fresh)));
-    armed.partition(|member| {
-        let is_silent = member.network_lease.as_ref().is_some_and(|lease| lease.valve.is_none());
-        member.fenced
-            || member.network_lease.as_ref().is_some_and(NetworkLease::is_barred)
-            || is_silent && member.is_offline()
-    })
+    armed.partition(|member| has_failed(member))
+}
+
+/// Whether the leader's latest pass began after the wish, which was stored `waited` ago.
+fn is_fresh(list: &Members, waited: Duration) -> bool {
+    list.leader.pass_age_secs.is_some_and(|age| age + PASS_MARGIN.as_secs_f64() <= waited.as_secs_f64())
+}
+
+fn has_failed(member: &Member) -> bool {
+    let cannot_release =
+        |lease: &NetworkLease| lease.is_barred() || (lease.valve.is_none() && member.is_offline());
+    member.fenced || member.network_lease.as_ref().is_some_and(cannot_release)
 }
 
 fn may_still_postpone(member: &Member) -> bool {
