@@ -400,7 +400,8 @@ def a_person_opens_the_valve_without_agent_holder_nft_and_peers() -> None:
         s1.signal("STOP", "valve")
         closes(site, site.cut())
         s1.sh(HIDE_NFT)
-        assert "run twice" in s1.run("open").stdout
+        told = s1.run("open").stdout
+        assert "run twice" in told and "no answer from s2, s3" in told, told
         flows(site)
         equal(s1.tables(), [])
         s1.start()
@@ -488,6 +489,35 @@ def a_member_says_what_keeps_it_from_arming() -> None:
         equal([member.tables() for member in site.members], [[], [], []])
         site.ip("s1", "link del ifb9")
         s1.becomes("open")
+
+
+@scenario
+def a_lost_state_holds_incus_while_the_address_is_missing_and_open_says_what_it_could_not_check() -> None:
+    with armed() as site:
+        s1 = site.s1
+        s1.lose_power()
+        (s1.state / "state").unlink()
+        site.ip("s1", "addr del 192.0.2.11/24 dev br0")
+        s1.boot()
+        s1.start()
+        gate = incus_waits(site)
+        opened = s1.run("open")
+        assert opened.returncode == 0 and "NOT CHECKED" in opened.stdout and "state is lost" in opened.stdout, opened
+        equal(gate.wait(10), 0)
+
+
+@scenario
+def a_stale_flag_does_not_let_a_lone_holder_remove_the_valve() -> None:
+    with armed() as site:
+        s1, flag = site.s1, site.s1.root / "run/apelora-lease/released"
+        s1.signal("KILL", "agent")
+        s1.agent.wait(10)
+        flag.touch()
+        s1.start_agent()
+        s1.becomes("open")
+        s1.signal("KILL", "agent")
+        closes(site, time.time())
+
 
 
 if __name__ == "__main__":

@@ -35,6 +35,7 @@ struct Edge<'a> {
     unlocked: Option<String>,
     /// What the journal was last told about each topic.
     file_error: Option<String>,
+    incus_error: Option<String>,
     start_error: Option<String>,
     hindrance: Option<String>,
     valve: Option<String>,
@@ -42,7 +43,7 @@ struct Edge<'a> {
 
 /// Runs until the lease is switched off, or a signal asks for the end.
 pub fn run(paths: &Paths, has_systemd: bool) -> Result<()> {
-    if !paths.roster().exists() && !paths.state().exists() {
+    if paths.was_never_switched_on() {
         let _ = sd_notify::notify(&[NotifyState::Ready]);
         notice::log(
             "The network lease was never switched on here. `apelora network-lease enable` does that.",
@@ -59,6 +60,7 @@ pub fn run(paths: &Paths, has_systemd: bool) -> Result<()> {
         stopping_since: None,
         unlocked: running.unlocked.clone(),
         file_error: None,
+        incus_error: None,
         start_error: None,
         hindrance: None,
         valve: None,
@@ -92,11 +94,14 @@ pub fn run(paths: &Paths, has_systemd: bool) -> Result<()> {
 impl Edge<'_> {
     /// Starts the machine if it can, and tells it what has changed on the host.
     fn look(&mut self, machine: &mut Option<Agent>) {
+        if machine.is_none() {
+            notice::log_change(&mut self.incus_error, self.note_running_incus().err());
+        }
         let offered = self.offered(machine.as_ref().map(Agent::stored));
         notice::log_change(&mut self.file_error, offered.as_ref().err().cloned());
         let offered = offered.ok().flatten();
         let offered = offered.as_ref().map(|(roster, seat)| (roster, *seat));
-        if machine.is_none() {
+        if machine.is_none() && self.incus_error.is_none() {
             let started = self.start(offered);
             notice::log_change(&mut self.start_error, started.as_ref().err().cloned());
             *machine = started.ok();
@@ -107,6 +112,14 @@ impl Edge<'_> {
         }
         self.set_hindrance(agent);
         self.check_valve(agent);
+    }
+
+    /// Notes an Incus that has started without the gate, as before the lease was switched on.
+    fn note_running_incus(&self) -> Result<()> {
+        if !self.paths.read(Flag::IncusMayRun)? && process::is_incus_running()? {
+            self.paths.set(Flag::IncusMayRun, true)?;
+        }
+        Ok(())
     }
 
     /// The roster's file, once this host's seat in it is clear.
@@ -122,10 +135,15 @@ impl Edge<'_> {
         let seat = roster_file::seat(&roster, &own)?;
         // A member that has lost its state while its link is down must not take itself for a host without a seat.
         let is_clear = seat.is_some()
-            || stored.is_some_and(|stored| {
-                roster_file::seat(&stored.roster, &own).is_ok_and(|old| old.is_some())
-                    || clock::now() >= self.started_at + ADDRESS_PATIENCE
-            });
+            || roster_file::is_outsider(&roster, &own)
+            || match stored {
+                Some(stored) => {
+                    roster_file::seat(&stored.roster, &own).is_ok_and(|old| old.is_some())
+                        || clock::now() >= self.started_at + ADDRESS_PATIENCE
+                }
+                // There is nothing to hold back, and the state will spare it the gate after a boot.
+                None => self.paths.is_set(Flag::IncusMayRun),
+            };
         Ok(is_clear.then_some((roster, seat)))
     }
 
@@ -137,21 +155,21 @@ impl Edge<'_> {
             Ok(_) => return Err("The agent waits for a roster with one of this host's addresses.".to_owned()),
             Err(error) => return Err(format!("Cannot read {}: {error}. Repair the disk.", path.display())),
         };
-        if !self.paths.is_set(Flag::IncusMayRun) && process::is_incus_running() {
-            self.paths.set(Flag::IncusMayRun, true)?;
-        }
         let kernel = clock::boot_id()?;
-        let is_barred = self.paths.is_set(Flag::Barred);
+        let is_barred = self.paths.read(Flag::Barred)?;
         let stored = stored.map(|it| Stored { is_barred: it.is_barred || (is_barred && it.is_armed), ..it });
         if stored.as_ref().is_some_and(|stored| !stored.is_armed) {
             let _ = self.paths.set(Flag::Released, true);
+        } else {
+            // A holder that is left alone would remove the valve.
+            self.paths.set(Flag::Released, false)?;
         }
-        self.host.knows_of_opening = self.paths.is_set(Flag::OpenedByHand);
+        self.host.knows_of_opening = self.paths.read(Flag::OpenedByHand)?;
         let found = Found {
             stored,
             kernel,
             valve: Held::recorded(self.paths).map(|it| it.deadline).filter(|_| !self.host.knows_of_opening),
-            may_incus_run: self.paths.is_set(Flag::IncusMayRun),
+            may_incus_run: self.paths.read(Flag::IncusMayRun)?,
             is_opened_by_hand: self.host.knows_of_opening,
         };
         Agent::start(clock::now(), found, offered, &mut self.host)

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use apelora_lease::agent::Stored;
 use apelora_lease::wire::LEADER;
 use apelora_lease::{Message, Phase};
 
@@ -31,45 +32,54 @@ fn read_state(paths: &Paths) -> Result<State> {
 }
 
 fn is_barred(paths: &Paths, state: &State) -> bool {
-    paths.is_set(Flag::Barred)
-        || matches!(state, State::Valid(it) if it.is_barred && clock::boot_id().is_ok_and(|id| id == it.kernel))
+    paths.is_set(Flag::Barred) || matches!(state, State::Valid(it) if it.is_barred && may_be_this_boot(it))
 }
 
-/// Whether a peer that can be reached has barred this boot. The agent does not learn that while it is dead or deaf.
-fn is_barred_by_a_peer(state: &State) -> Option<bool> {
-    let State::Valid(stored) = state else { return None };
-    let seat =
-        stored.seat.filter(|_| stored.is_armed && clock::boot_id().is_ok_and(|id| id == stored.kernel))?;
-    let sockets = Sockets::bind(&stored.roster, seat, 0).ok()?.speaking_as(LEADER);
-    let (nonce, end) = (u64::from(rules::secret().ok()?), clock::now() + ANSWER_TIME);
-    let mut silent: Vec<_> =
-        stored.roster.seats().map(|(peer, _)| peer).filter(|peer| *peer != seat).collect();
+fn may_be_this_boot(stored: &Stored) -> bool {
+    clock::boot_id().ok().is_none_or(|id| id == stored.kernel)
+}
+
+/// Whether a peer has barred this boot, which the agent does not learn while it is dead or deaf.
+///
+/// The error says why that is not known.
+fn is_barred_by_a_peer(stored: &Stored) -> Result<bool> {
+    let Some(seat) = stored.seat.filter(|_| stored.is_armed && may_be_this_boot(stored)) else {
+        return Ok(false);
+    };
+    let sockets = Sockets::bind(&stored.roster, seat, 0)
+        .map_err(|error| format!("no other member could be asked ({error})"))?
+        .speaking_as(LEADER);
+    let (nonce, end) = (u64::from(rules::secret()?), clock::now() + ANSWER_TIME);
+    let mut silent: Vec<_> = stored.roster.seats().filter(|(peer, _)| *peer != seat).collect();
     while !silent.is_empty() && clock::now() < end {
-        silent.iter().for_each(|peer| sockets.send(*peer, &Message::Check(nonce, None)));
+        silent.iter().for_each(|(peer, _)| sockets.send(*peer, &Message::Check(nonce, None)));
         process::wait_for(sockets.sources(), ASK_INTERVAL);
         for received in sockets.receive() {
             if let Message::Report(answered, report) = received.message
                 && answered == nonce
             {
                 if report.peers.get(usize::from(seat)).is_some_and(|record| record.bar >= stored.boot) {
-                    return Some(true);
+                    return Ok(true);
                 }
-                silent.retain(|peer| *peer != received.from);
+                silent.retain(|(peer, _)| *peer != received.from);
             }
         }
     }
-    Some(false)
+    let names: Vec<_> = silent.iter().map(|(_, member)| member.name.as_str()).collect();
+    if names.is_empty() { Ok(false) } else { Err(format!("there was no answer from {}", names.join(", "))) }
 }
 
 /// Removes the valve and lets Incus start.
 pub fn open(paths: &Paths) -> Result<String> {
     let state = read_state(paths)?;
-    if is_barred(paths, &state) || is_barred_by_a_peer(&state) == Some(true) {
-        return Err(
-            "This member's boot is barred, so its instances may run elsewhere. Its valve stays closed. \
-                    Restart the host with `systemctl reboot --force --force`."
-                .to_owned(),
-        );
+    let by_peer = match &state {
+        State::Valid(stored) if stored.is_enrolled => is_barred_by_a_peer(stored),
+        _ => Err("this host's state is lost or cannot be read".to_owned()),
+    };
+    if is_barred(paths, &state) || by_peer == Ok(true) {
+        return Err("This member's boot is barred, so its instances may run elsewhere. Its valve stays closed. Restart \
+                    the host with `reboot -f -n`, which does not wait for the storage."
+            .to_owned());
     }
     paths.make_run_directory()?;
     let is_override = Held::recorded(paths).is_some() || gate::may_be_armed(paths);
@@ -81,13 +91,17 @@ pub fn open(paths: &Paths) -> Result<String> {
     control::remove_valve(paths).map_err(|why| format!("The valve is not open: {why}. Restart the host."))?;
     notice::take_down(paths, Topic::Valve);
     notice::take_down(paths, Topic::Gate);
-    Ok(if is_override {
-        "The valve is open, and Incus may start. IF THIS MEMBER'S INSTANCES WERE RESTARTED ELSEWHERE, they run twice, \
-         and their data can be destroyed."
-    } else {
-        "This host has no valve, and its Incus does not wait."
+    if !is_override {
+        return Ok("This host has no valve, and its Incus does not wait.".to_owned());
     }
-    .to_owned())
+    let unchecked = by_peer.err().or(paths.read(Flag::Barred).err());
+    let unchecked = unchecked
+        .map(|why| format!("\nNOT CHECKED whether this boot is barred: {}.", why.trim_end_matches('.')));
+    Ok(format!(
+        "The valve is open, and Incus may start. IF THIS MEMBER'S INSTANCES WERE RESTARTED ELSEWHERE, they run twice, \
+         and their data can be destroyed.{}",
+        unchecked.unwrap_or_default()
+    ))
 }
 
 /// Fails if this host needs its agent.
@@ -105,7 +119,7 @@ pub fn released(paths: &Paths) -> Result<()> {
 /// This host's state, one sentence or a few in each line.
 pub fn show(paths: &Paths) -> Result<String> {
     let (state, now) = (read_state(paths)?, clock::now());
-    if state == State::Missing && !paths.roster().exists() && Held::recorded(paths).is_none() {
+    if paths.was_never_switched_on() && Held::recorded(paths).is_none() {
         return Ok(NEVER_ON.to_owned());
     }
     let held = Held::recorded(paths);

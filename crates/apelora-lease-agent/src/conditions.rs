@@ -1,5 +1,6 @@
 //! Checks on a thread of its own whether this host may be armed, because the checks wait for other programs.
 
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -28,6 +29,22 @@ pub struct Subject {
     /// Whether it has armed in this boot, and so has passed all checks once.
     pub is_armed: bool,
     pub is_stopping: bool,
+}
+
+impl Subject {
+    /// Turns a failed lookup of `what` into a hindrance. A timeout releases no armed member, and gives `None`.
+    fn read<T>(&self, what: &str, read: io::Result<T>) -> Result<Option<T>> {
+        use io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
+        match read {
+            Ok(found) => Ok(Some(found)),
+            Err(error) if self.is_armed && matches!(error.kind(), Interrupted | TimedOut | WouldBlock) => {
+                Ok(None)
+            }
+            Err(error) => {
+                Err(format!("its {what} cannot be listed ({error}); see `journalctl -u apelora-lease`"))
+            }
+        }
+    }
 }
 
 #[derive(Default)]
@@ -100,12 +117,13 @@ impl Checker {
             );
         }
         holder?;
-        if let Some(hindrance) = netlink::links().ok().and_then(|links| devices::untested(&links)) {
+        let links = subject.read("network devices", netlink::links())?;
+        if let Some(hindrance) = links.as_deref().and_then(devices::untested) {
             return Err(hindrance);
         }
         check_peers(subject)?;
         let (until, outcome) = self.slow.take().filter(|it| clock::now() < it.0).unwrap_or_else(|| {
-            let outcome = self.check_gate(subject).and_then(|()| check_flowtables());
+            let outcome = self.check_gate(subject).and_then(|()| check_flowtables(subject));
             (clock::now() + if outcome.is_ok() { PASSED_FOR } else { FAILED_FOR }, outcome)
         });
         self.slow = Some((until, outcome.clone()));
@@ -177,13 +195,41 @@ fn check_peers(subject: &Subject) -> Result<()> {
     Ok(())
 }
 
-fn check_flowtables() -> Result<()> {
-    // An `nft` that does not work is the business of the probe and of the holder.
-    let listed = Nft::start().and_then(|mut nft| nft.run("list flowtables")).unwrap_or_default();
+fn check_flowtables(subject: &Subject) -> Result<()> {
+    let listed = Nft::start().map_err(io::Error::other).and_then(|mut nft| {
+        let listed = nft.run("list flowtables");
+        listed.map_err(|why| {
+            io::Error::new(if nft.is_stuck() { io::ErrorKind::TimedOut } else { io::ErrorKind::Other }, why)
+        })
+    });
+    let listed = subject.read("flowtables", listed)?.unwrap_or_default();
     match listed.lines().find_map(|line| line.trim().strip_prefix("flowtable ")?.split(' ').next()) {
         Some(name) => {
             Err(format!("its firewall has the flowtable {name}, which may bypass the valve; remove it"))
         }
         None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use apelora_lease::Phase;
+
+    use super::*;
+
+    #[test]
+    fn what_cannot_be_read_is_a_hindrance_but_a_timeout_releases_nobody() {
+        use io::ErrorKind::{PermissionDenied, WouldBlock};
+        let roster = crate::state::tests::roster(Phase::On);
+        for (is_armed, error, hinders) in
+            [(false, WouldBlock, true), (true, WouldBlock, false), (true, PermissionDenied, true)]
+        {
+            let subject = Subject { roster: roster.clone(), seat: 0, is_armed, is_stopping: false };
+            assert_eq!(
+                subject.read::<()>("devices", Err(error.into())).is_err(),
+                hinders,
+                "{is_armed} {error}"
+            );
+        }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::Result;
-use crate::netlink::{self, Link};
+use crate::netlink::{self, Address, Link};
 
 const ARPHRD_ETHER: u16 = 1;
 const ARPHRD_INFINIBAND: u16 = 32;
@@ -61,11 +61,11 @@ impl Network {
         Self::of(&netlink::links().map_err(unreadable)?, &netlink::addresses().map_err(unreadable)?)
     }
 
-    fn of(links: &[Link], addresses: &[(u32, IpAddr)]) -> Result<Self> {
+    fn of(links: &[Link], addresses: &[Address]) -> Result<Self> {
         let mut network = Self::default();
         for link in links.iter().filter(|link| role(link) != Role::Inward) {
             network.macs.extend(link.mac);
-            network.addresses.extend(addresses.iter().filter(|it| it.0 == link.index).map(|it| it.1));
+            network.addresses.extend(addresses.iter().filter(|it| it.device == link.index).map(|it| it.ip));
             if role(link) == Role::Uplink {
                 if is_plain(&link.name) {
                     network.uplinks.insert((link.index, link.name.clone()));

@@ -17,7 +17,7 @@ const QUIET: Duration = Duration::from_secs(10);
 
 /// Returns when Incus may start.
 pub fn wait(paths: &Paths) -> Result<()> {
-    if !paths.roster().exists() && !paths.state().exists() {
+    if paths.was_never_switched_on() {
         return Ok(());
     }
     let mut tell_at = Some(clock::now() + QUIET);
@@ -38,19 +38,19 @@ pub fn wait(paths: &Paths) -> Result<()> {
 /// Whether the peers may be able to prove this host cut off.
 pub fn may_be_armed(paths: &Paths) -> bool {
     let state = state::read(&paths.state()).unwrap_or(State::Damaged);
-    let has_seat = |roster: &Roster| {
-        roster_file::own_addresses().and_then(|own| roster_file::seat(roster, &own)) != Ok(None)
+    let is_outsider = |roster: &Roster| {
+        roster_file::own_addresses().is_ok_and(|own| roster_file::is_outsider(roster, &own))
     };
-    decide(&state, roster_file::read(paths).ok().flatten().as_ref(), has_seat)
+    decide(&state, &roster_file::read(paths), is_outsider)
 }
 
-fn decide(state: &State, roster: Option<&Roster>, has_seat: impl Fn(&Roster) -> bool) -> bool {
+fn decide(state: &State, roster: &Result<Option<Roster>>, is_outsider: impl Fn(&Roster) -> bool) -> bool {
     match (state, roster) {
         (State::Valid(stored), _) => stored.is_armed,
         // Nobody is armed before a roster has left its trial, or once it is off.
-        (_, Some(Roster { phase: Phase::Trial | Phase::Off, .. })) | (State::Missing, None) => false,
-        (State::Missing, Some(roster)) => has_seat(roster),
-        (State::Damaged, _) => true,
+        (_, Ok(Some(Roster { phase: Phase::Trial | Phase::Off, .. }))) | (State::Missing, Ok(None)) => false,
+        (State::Missing, Ok(Some(roster))) => !is_outsider(roster),
+        (State::Missing, Err(_)) | (State::Damaged, _) => true,
     }
 }
 
@@ -78,7 +78,9 @@ mod tests {
             (&State::Damaged, None, false, true),
             (&State::Damaged, Some(Phase::Off), false, false),
         ] {
-            assert_eq!(decide(state, phase.map(roster).as_ref(), |_| has_seat), waits, "{state:?} {phase:?}");
+            assert_eq!(decide(state, &Ok(phase.map(roster)), |_| !has_seat), waits, "{state:?} {phase:?}");
         }
+        let damaged = Err(String::new());
+        assert!(decide(&State::Missing, &damaged, |_| true) && !decide(&released, &damaged, |_| true));
     }
 }

@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
+use apelora_lease::roster::common_bits;
 use rustix::io::{Errno, retry_on_intr};
 use rustix::net::netlink::{NETFILTER, SocketAddrNetlink};
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
@@ -42,6 +43,9 @@ const IFLA_BOND_MODE: u16 = 1;
 const IFLA_XDP_ATTACHED: u16 = 2;
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
+const IFA_F_SECONDARY: u8 = 0x01;
+const IFA_F_NODAD: u8 = 0x02;
+const IFA_F_PERMANENT: u8 = 0x80;
 const RTA_DST: u16 = 1;
 const RTA_GATEWAY: u16 = 5;
 const RTA_VIA: u16 = 18;
@@ -78,7 +82,7 @@ pub struct Link {
 }
 
 pub fn links() -> io::Result<Vec<Link>> {
-    dump(RTM_GETLINK, &[0; 16], |body| {
+    dump(None, RTM_GETLINK, &[0; 16], |body| {
         let (head, rest) = body.split_at_checked(16)?;
         let nested = |outer, inner| attribute(attribute(rest, outer)?, inner);
         let index = |kind| number(attribute(rest, kind)?);
@@ -102,13 +106,58 @@ pub fn links() -> io::Result<Vec<Link>> {
     })
 }
 
-/// The host's addresses, each with the index of its device.
-pub fn addresses() -> io::Result<Vec<(u32, IpAddr)>> {
-    dump(RTM_GETADDR, &[0; 8], |body| {
+/// One of the host's addresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Address {
+    /// The index of its device.
+    pub device: u32,
+    pub ip: IpAddr,
+    pub prefix: u8,
+    /// Whether it has a lifetime, as from DHCP or a router's advertisement.
+    pub is_dynamic: bool,
+    /// Whether it came after another one of its subnet. In IPv6, whether it is temporary.
+    pub is_secondary: bool,
+    /// Whether nobody has checked that it is unique (`nodad`).
+    pub is_unchecked: bool,
+    /// Whether it is one end of a point-to-point link.
+    pub has_peer: bool,
+}
+
+impl Address {
+    /// Whether `other` is in its subnet.
+    pub fn has_neighbour(&self, other: IpAddr) -> bool {
+        common_bits(self.ip, other) >= Some(self.prefix.into())
+    }
+
+    #[cfg(test)]
+    pub fn parse(device: u32, text: &str) -> Self {
+        let (ip, prefix) = text.split_once('/').unwrap();
+        let (ip, prefix) = (ip.parse().unwrap(), prefix.parse().unwrap());
+        Self {
+            device,
+            ip,
+            prefix,
+            is_dynamic: false,
+            is_secondary: false,
+            is_unchecked: false,
+            has_peer: false,
+        }
+    }
+}
+
+pub fn addresses() -> io::Result<Vec<Address>> {
+    dump(None, RTM_GETADDR, &[0; 8], |body| {
         let (head, rest) = body.split_at_checked(8)?;
-        let bytes = attribute(rest, IFA_LOCAL).or_else(|| attribute(rest, IFA_ADDRESS))?;
-        let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-        Some((number(&head[4..])?, v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()?))
+        let (local, other) = (attribute(rest, IFA_LOCAL), attribute(rest, IFA_ADDRESS));
+        Some(Address {
+            device: number(&head[4..])?,
+            ip: ip(local.or(other)?)?,
+            prefix: head[1],
+            is_dynamic: head[2] & IFA_F_PERMANENT == 0,
+            is_secondary: head[2] & IFA_F_SECONDARY != 0,
+            is_unchecked: head[2] & IFA_F_NODAD != 0,
+            has_peer: local.is_some() && local != other,
+        })
     })
 }
 
@@ -172,8 +221,13 @@ fn open(protocol: Option<Protocol>) -> io::Result<OwnedFd> {
 }
 
 /// Reads a whole list. One that changes meanwhile may lack entries, so it is read again.
-fn dump<T>(kind: u16, body: &[u8], parse: impl Fn(&[u8]) -> Option<T>) -> io::Result<Vec<T>> {
-    let read = || exchange(None, &message(kind, NLM_F_DUMP, body), &parse);
+fn dump<T>(
+    protocol: Option<Protocol>,
+    kind: u16,
+    body: &[u8],
+    parse: impl Fn(&[u8]) -> Option<T>,
+) -> io::Result<Vec<T>> {
+    let read = || exchange(protocol, &message(kind, NLM_F_DUMP, body), &parse);
     (0..20).map(|_| read()).find(Result::is_ok).unwrap_or_else(read)
 }
 
@@ -234,6 +288,11 @@ fn short(bytes: &[u8]) -> Option<u16> {
 
 fn number(bytes: &[u8]) -> Option<u32> {
     bytes.first_chunk().copied().map(u32::from_ne_bytes)
+}
+
+fn ip(bytes: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 fn text(bytes: &[u8]) -> String {

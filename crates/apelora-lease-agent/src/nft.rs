@@ -46,6 +46,11 @@ impl Nft {
         matches!(self.child.try_wait(), Ok(None))
     }
 
+    /// Whether it has left a line unanswered.
+    pub const fn is_stuck(&self) -> bool {
+        self.is_stuck
+    }
+
     /// Becomes readable when the process ends.
     pub fn end(&self) -> Option<BorrowedFd<'_>> {
         (!self.is_stuck).then(|| self.stream.get_ref().as_fd())

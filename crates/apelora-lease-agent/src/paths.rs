@@ -48,6 +48,11 @@ impl Paths {
         self.of("/var/lib/apelora-lease/state")
     }
 
+    /// Whether both the roster and the state are known to be missing.
+    pub fn was_never_switched_on(&self) -> bool {
+        is_missing(&self.roster()) && is_missing(&self.state())
+    }
+
     /// A file that ends with the boot.
     pub fn run(&self, name: &str) -> PathBuf {
         self.of("/run/apelora-lease").join(name)
@@ -74,8 +79,14 @@ impl Paths {
         }
     }
 
+    /// Whether the flag is known to be set. Use [`Self::read`] where a wrong "no" does harm.
     pub fn is_set(&self, flag: Flag) -> bool {
-        self.flag(flag).exists()
+        self.read(flag) == Ok(true)
+    }
+
+    pub fn read(&self, flag: Flag) -> Result<bool> {
+        let path = self.flag(flag);
+        path.try_exists().map_err(|error| format!("Cannot look up {}: {error}.", path.display()))
     }
 
     pub fn set(&self, flag: Flag, is_set: bool) -> Result<()> {
@@ -83,6 +94,13 @@ impl Paths {
         let changed = if is_set { create_private(&path).map(drop) } else { remove(&path) };
         changed.map_err(|error| format!("Cannot change {}: {error}.", path.display()))
     }
+}
+
+/// Whether nothing has this name. A link that leads nowhere stands for a file that cannot be read, also as its folder.
+pub fn is_missing(path: &Path) -> bool {
+    let is_not_found = |error: io::Error| error.kind() == io::ErrorKind::NotFound;
+    path.symlink_metadata().is_err_and(is_not_found)
+        && !path.parent().is_some_and(|folder| folder.is_symlink() && !folder.exists())
 }
 
 pub fn make_private_directory(path: &Path) -> io::Result<()> {

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{FlockOperation, fcntl_lock};
+use rustix::io::Errno;
 use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Flock, FlockType, Pid, fcntl_getlk};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -108,12 +109,27 @@ pub fn systemctl(arguments: &[&str], patience: Duration) -> Option<String> {
 }
 
 /// Whether Incus' daemon runs on this host.
-pub fn is_incus_running() -> bool {
-    let is_incus = |entry: fs::DirEntry| {
-        let read = |file| fs::read(entry.path().join(file)).unwrap_or_default();
-        read("comm") == b"incusd\n" && !is_client_of_incus(&read("cmdline"))
-    };
-    fs::read_dir("/proc").is_ok_and(|entries| entries.flatten().any(is_incus))
+pub fn is_incus_running() -> Result<bool> {
+    let unreadable = |error| format!("Cannot list this host's processes: {error}. Mount /proc.");
+    for entry in fs::read_dir("/proc").map_err(unreadable)? {
+        let process = entry.map_err(unreadable)?.path();
+        let read = |file| match fs::read(process.join(file)) {
+            // The process has ended, or the entry is none.
+            Err(error)
+                if matches!(
+                    Errno::from_io_error(&error),
+                    Some(Errno::NOENT | Errno::SRCH | Errno::NOTDIR)
+                ) =>
+            {
+                Ok(Vec::new())
+            }
+            read => read.map_err(unreadable),
+        };
+        if read("comm")? == b"incusd\n" && !is_client_of_incus(&read("cmdline")?) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Whether an `incusd` with this command line only talks to the daemon. At a boot, one waits for it behind the gate.

@@ -4,6 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::fd::{AsFd as _, BorrowedFd};
 
+use apelora_lease::roster::common_bits;
 use apelora_lease::wire::{MAX_DATAGRAM, Wire};
 use apelora_lease::{Message, Roster, Seat};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
@@ -101,13 +102,4 @@ fn bind(address: SocketAddr) -> rustix::io::Result<UdpSocket> {
     sockopt::set_ip_freebind(&socket, true)?;
     rustix::net::bind(&socket, &address)?;
     Ok(socket.into())
-}
-
-/// The length of the common prefix; `None` if the families differ.
-const fn common_bits(a: IpAddr, b: IpAddr) -> Option<u32> {
-    match (a, b) {
-        (IpAddr::V4(a), IpAddr::V4(b)) => Some((a.to_bits() ^ b.to_bits()).leading_zeros()),
-        (IpAddr::V6(a), IpAddr::V6(b)) => Some((a.to_bits() ^ b.to_bits()).leading_zeros()),
-        _ => None,
-    }
 }

@@ -12,7 +12,7 @@ use std::path::Path;
 use apelora_lease::agent::Stored;
 use sha2::{Digest as _, Sha256};
 
-use crate::paths::{create_private, make_private_directory};
+use crate::paths::{create_private, is_missing, make_private_directory};
 
 const SLOT_LEN: usize = 64 << 10;
 
@@ -26,7 +26,7 @@ pub enum State {
 
 pub fn read(path: &Path) -> io::Result<State> {
     let content = match fs::read(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(State::Missing),
+        Err(_) if is_missing(path) => return Ok(State::Missing),
         content => content?,
     };
     let newest = slots(&content).into_iter().flatten().max();

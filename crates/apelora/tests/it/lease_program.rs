@@ -1,8 +1,10 @@
 //! The commands of `apelora-lease` that only read files. The suite `valve` runs the others, in namespaces.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_apelora-lease");
 
@@ -28,6 +30,28 @@ fn a_damaged_state_counts_as_armed() {
     assert_eq!(run(root.path(), "released").0, Some(1));
     let shown = run(root.path(), "show").1;
     assert!(shown.contains("Incus waits") && shown.contains("lost its state"), "{shown}");
+}
+
+#[test]
+fn what_cannot_be_looked_up_is_not_a_lease_that_was_never_switched_on() {
+    type Damage = fn(&Path);
+    let damages: [Damage; 4] = [
+        |root| symlink("apelora-lease", root.join("var/lib/apelora-lease")).unwrap(),
+        |root| symlink("not-mounted", root.join("var/lib/apelora-lease")).unwrap(),
+        |root| symlink("network-lease.json", root.join("etc/apelora/network-lease.json")).unwrap(),
+        |root| fs::write(root.join("etc/apelora/network-lease.json"), "{").unwrap(),
+    ];
+    for (number, damage) in damages.into_iter().enumerate() {
+        let root = tempfile::tempdir().unwrap();
+        ["var/lib", "etc/apelora"].iter().for_each(|it| fs::create_dir_all(root.path().join(it)).unwrap());
+        damage(root.path());
+        assert_eq!(run(root.path(), "released").0, Some(1), "{number}");
+        assert!(run(root.path(), "show").1.contains("Incus waits"), "{number}");
+        let mut gate = Command::new(PROGRAM).arg("--root").arg(root.path()).arg("wait").spawn().unwrap();
+        std::thread::sleep(Duration::from_millis(500));
+        assert_eq!(gate.try_wait().unwrap(), None, "{number}");
+        gate.kill().and_then(|()| gate.wait()).unwrap();
+    }
 }
 
 #[test]
