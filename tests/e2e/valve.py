@@ -520,6 +520,27 @@ def a_stale_flag_does_not_let_a_lone_holder_remove_the_valve() -> None:
 
 
 
+@scenario
+def members_that_were_opened_by_hand_bar_no_late_one_even_after_a_reboot_without_an_agent() -> None:
+    with armed(is_everyone=True) as site:
+        s1, s2, s3 = site.members
+        time.sleep(3)
+        site.cut()
+        s3.signal("KILL", "agent")
+        for member in site.members:
+            assert "open every other member" in member.run("open").stdout
+        s3.lose_power()
+        s3.boot()
+        s3.start()
+        for peer in (s2, s3):
+            peer.order(bar=(0, 1))
+        site.heal()
+        s1.becomes("released")
+        flows(site)
+        assert "barred" not in s1.text("log")
+
+
+
 if __name__ == "__main__":
     isolate()
     words = [word for word in sys.argv[1:] if word != "--long"]

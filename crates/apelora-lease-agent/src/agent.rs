@@ -14,7 +14,7 @@ use crate::paths::{self, Flag, Paths};
 use crate::process::{self, Daemon};
 use crate::sockets::Sockets;
 use crate::state::{self, State};
-use crate::{Result, clock, holder, notice, roster_file};
+use crate::{Result, clock, holder, notice, opening, roster_file};
 
 /// The file in which `show` finds the hindrance.
 pub const HINDRANCE: &str = "hindrance";
@@ -33,6 +33,8 @@ struct Edge<'a> {
     stopping_since: Option<Time>,
     /// Why the process is not locked in memory.
     unlocked: Option<String>,
+    /// The latest use of `open` before this process started.
+    earlier_opening: Option<u32>,
     /// What the journal was last told about each topic.
     file_error: Option<String>,
     incus_error: Option<String>,
@@ -59,6 +61,7 @@ pub fn run(paths: &Paths, has_systemd: bool) -> Result<()> {
         started_at: clock::now(),
         stopping_since: None,
         unlocked: running.unlocked.clone(),
+        earlier_opening: opening::kept(paths),
         file_error: None,
         incus_error: None,
         start_error: None,
@@ -221,6 +224,9 @@ impl Edge<'_> {
     fn step(&mut self, agent: &mut Agent) {
         if let Some(since) = self.stopping_since {
             agent.stop(since);
+        }
+        if let Some(opening) = opening::of_this_boot(self.paths).or(self.earlier_opening) {
+            agent.on_opening(opening, &mut self.host);
         }
         if !self.host.knows_of_opening && self.paths.is_set(Flag::OpenedByHand) {
             self.host.knows_of_opening = true;

@@ -13,9 +13,14 @@ use crate::paths::{Flag, Paths};
 use crate::process::Daemon;
 use crate::sockets::Sockets;
 use crate::state::{self, State};
-use crate::{Result, agent, clock, gate, process, rules};
+use crate::{Result, agent, clock, gate, opening, process, rules};
 
 const NEVER_ON: &str = "The network lease was never switched on for this host.";
+const OPENED: &str = "The valve is open, and Incus may start. IF THIS MEMBER'S INSTANCES WERE RESTARTED ELSEWHERE, they \
+    run twice, and their data can be destroyed.";
+const NO_VALVE: &str = "This host has no valve, and its Incus does not wait.";
+const OPEN_THE_OTHERS: &str = "Now open every other member that has power, and each one that boots. Those that you leave \
+    out may later restart the instances of the opened ones.";
 /// How long `open` waits for the peers' reports.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 /// The longest time until a silent peer is asked again.
@@ -82,6 +87,7 @@ pub fn open(paths: &Paths) -> Result<String> {
             .to_owned());
     }
     paths.make_run_directory()?;
+    let noted = (!paths.was_never_switched_on()).then(|| opening::note(paths));
     let is_override = Held::recorded(paths).is_some() || gate::may_be_armed(paths);
     if is_override {
         paths.set(Flag::OpenedByHand, true)?;
@@ -91,17 +97,21 @@ pub fn open(paths: &Paths) -> Result<String> {
     control::remove_valve(paths).map_err(|why| format!("The valve is not open: {why}. Restart the host."))?;
     notice::take_down(paths, Topic::Valve);
     notice::take_down(paths, Topic::Gate);
-    if !is_override {
-        return Ok("This host has no valve, and its Incus does not wait.".to_owned());
-    }
-    let unchecked = by_peer.err().or(paths.read(Flag::Barred).err());
-    let unchecked = unchecked
-        .map(|why| format!("\nNOT CHECKED whether this boot is barred: {}.", why.trim_end_matches('.')));
-    Ok(format!(
-        "The valve is open, and Incus may start. IF THIS MEMBER'S INSTANCES WERE RESTARTED ELSEWHERE, they run twice, \
-         and their data can be destroyed.{}",
-        unchecked.unwrap_or_default()
-    ))
+    let mut lines = vec![if is_override { OPENED } else { NO_VALVE }.to_owned()];
+    let unchecked = by_peer.err().or_else(|| paths.read(Flag::Barred).err()).filter(|_| is_override);
+    lines.extend(
+        unchecked
+            .map(|why| format!("NOT CHECKED whether this boot is barred: {}.", why.trim_end_matches('.'))),
+    );
+    // The valve is open before this waits for the disk.
+    lines.extend(noted.map(|noted| match noted.and_then(|opening| opening::keep(paths, opening)) {
+        Ok(()) => OPEN_THE_OTHERS.to_owned(),
+        Err(why) => format!(
+            "WARNING: {why}. Unless its agent runs now, this host may later help to count an opened member as off. \
+             {OPEN_THE_OTHERS}"
+        ),
+    }));
+    Ok(lines.join("\n"))
 }
 
 /// Fails if this host needs its agent.

@@ -16,6 +16,7 @@ mod host;
 mod netlink;
 mod nft;
 mod notice;
+mod opening;
 mod paths;
 mod power;
 mod probe;

@@ -9,8 +9,8 @@ use rustix::fs::OFlags;
 use crate::paths::{self, Paths};
 
 /// How to get out of a closed valve or gate.
-pub const WAY_OUT: &str =
-    "`apelora network-lease open-valve` overrides this, at the risk that instances run twice.";
+pub const WAY_OUT: &str = "`apelora network-lease open-valve` overrides this, at the risk that instances run twice, now \
+    or later. Follow its warning: open every member that has power, or none.";
 pub const CLOSED: &str = "This member's valve is closed: its network lease has ended, so neither it nor its instances \
     send anything. It opens by itself when the agents of other members answer this one's.";
 pub const BARRED: &str = "This member's valve is closed for the rest of this boot: the other members have barred it, \

@@ -27,6 +27,13 @@ use crate::table::hanging_indent;
 
 /// The program of the lease's agent, below `/`.
 const PROGRAM: &str = "usr/lib/apelora/apelora-lease";
+/// What keeps a person who opens valves from causing a second copy. The random nights play exactly these steps.
+const OPENING_STEPS: [&str; 3] = [
+    "Run this on one member right after the other, before you mend anything. Begin with those that still send.",
+    "If an instance of a member was moved or runs elsewhere, or this command refuses, reboot that member with `reboot -f \
+     -n` instead.",
+    "Run this at once on each member that boots, until `apelora network-lease show` calls none opened by hand.",
+];
 /// How long the agents may take to report.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
 
@@ -49,11 +56,14 @@ fn ask(roster: &Roster) -> Result<Round, CommandError> {
 
 fn open_valve(is_confirmed: bool, environment: &EnvVars) -> Result<(), CommandError> {
     let warning = format!(
-        "This host will send again, and start Incus, with or without a lease. The others may count it \
-         as off, and may have started its instances elsewhere. IF THEY HAVE, {DOUBLE_RUN_WARNING}. Go on only if you \
-         have seen that no other member runs them. Otherwise reboot this host, and mend its network."
+        "This host will send again, and start Incus, with or without a lease. The others cannot learn of that. They may \
+         have started its instances elsewhere, and may still do so LATER, when they hear each other again. IF THEY HAVE \
+         or do, {DOUBLE_RUN_WARNING}. It is safer to mend the network. Otherwise open every member that has power, or none:"
     );
     print_message(&hanging_indent("", &warning, terminal_width()));
+    for (number, step) in (1..).zip(OPENING_STEPS) {
+        print_message(&hanging_indent(&format!("{number}. "), step, terminal_width()));
+    }
     setup::confirm(is_confirmed)?;
     let program = Installation::new(environment).root().join(PROGRAM);
     let status = Command::new(&program).arg("open").status().map_err(|error| {
