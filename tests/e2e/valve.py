@@ -224,10 +224,51 @@ def a_closed_valve_survives_its_nft_and_covers_new_devices() -> None:
 
 
 @scenario
-def a_killed_holder_reboots_the_host_and_incus_then_waits_for_the_peers() -> None:
+def no_signal_that_can_be_caught_resets_a_member_or_closes_its_valve() -> None:
+    with armed() as site:
+        s1, since = site.s1, time.time()
+        harmless = ["HUP", "QUIT", "ABRT", "USR1", "USR2", "PIPE", "ALRM", "TSTP", "XCPU", "PWR", "34", "64"]
+        for name in harmless:
+            s1.signal(name, "agent", "valve")
+        for name in ("TERM", "INT"):
+            s1.signal(name, "valve")
+        never_closes(site, since)
+        s1.becomes("open")
+        s1.signal("TERM", "valve", "agent")
+        equal((s1.agent.wait(20), s1.holder.wait(20), s1.tables(), s1.has_rebooted()), (0, 0, [], False))
+
+
+@scenario
+def a_killed_holder_is_replaced_or_else_its_member_releases() -> None:
+    with armed() as site:
+        s1, since, turn = site.s1, time.time(), site.s1.turn()
+        s1.signal("KILL", "valve")
+        equal(s1.holder.wait(20), 1, "the unit, which systemd then starts again")
+        s1.sh("nft flush ruleset")
+        s1.start_holder()
+        time.sleep(3)
+        equal((s1.turn(), len(s1.tables())), (turn, 4), "the turn and the number of tables")
+        s1.signal("KILL", "valve")
+        s1.becomes("released")
+        never_closes(site, since)
+
+
+@scenario
+def a_killed_holder_of_a_closed_valve_reboots_the_host_at_once() -> None:
+    with armed() as site:
+        closes(site, site.cut())
+        site.s1.signal("STOP", "agent")
+        site.s1.spawn(f"kill -KILL {site.s1.pid('valve')}")
+        until(site.s1.has_rebooted, 10, "the host reboots")
+
+
+@scenario
+def a_killed_holder_without_an_agent_reboots_the_host_and_incus_then_waits_for_the_peers() -> None:
     with armed() as site:
         s1 = site.s1
         site.cut()
+        s1.signal("KILL", "agent")
+        s1.agent.wait(10)
         s1.spawn(f"kill -KILL {s1.pid('valve')}")
         until(s1.has_rebooted, 10, "the host reboots")
         assert "restarts at once" in s1.text("dev/console")
@@ -307,6 +348,9 @@ def a_shutdown_without_a_release_reboots_before_the_tables_go() -> None:
         s1.signal("TERM", "agent")
         equal(s1.agent.wait(30), 1)
         assert "ends without a release" in s1.text("log")
+        s1.signal("TERM", "valve")
+        until(lambda: "ignores the signal" in s1.text("log"), 10, "the holder stays outside a shutdown")
+        s1.begin_shutdown()
         s1.spawn(f"kill -TERM {s1.pid('valve')}")
         until(s1.has_rebooted, 10, "the host reboots")
         assert "the unit that keeps its valve is ending" in s1.text("dev/console")

@@ -139,8 +139,14 @@ class Member:
     def spawn(self, script: str) -> subprocess.Popen[bytes]:
         """`lease` in the script is the program."""
         script = re.sub(r"\blease (?=[a-z])", f"{PROGRAM} --root {self.root} ", script)
+        environment = {**os.environ, "PATH": f"{self.root}/run/bin:{os.environ['PATH']}"}
         with open(self.root / "log", "a") as log:
-            return subprocess.Popen([*self.enter, "sh", "-c", script], stdout=log, stderr=log)
+            return subprocess.Popen([*self.enter, "sh", "-c", script], stdout=log, stderr=log, env=environment)
+
+    def begin_shutdown(self) -> None:
+        """Gives the member a `systemctl` that lists the job of a reboot."""
+        self.sh(f"""cd {self.root}/run; mkdir -p systemd/system bin
+            printf '#!/bin/sh\\necho 1 reboot.target start waiting' >bin/systemctl; chmod +x bin/systemctl""")
 
     def start_holder(self) -> None:
         """Returns when it is ready, as its unit does. An agent that removes a valve kills a holder that is silent."""

@@ -18,6 +18,7 @@ use crate::{Result, clock, holder, notice, opening, roster_file};
 
 /// The file in which `show` finds the hindrance.
 pub const HINDRANCE: &str = "hindrance";
+const UNKEPT: &str = "it is not released, and no process keeps its valve";
 /// How often files and conditions are looked at.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long an agent that must stop tries to release.
@@ -216,8 +217,7 @@ impl Edge<'_> {
             let _ = self.paths.set(Flag::Released, true);
             self.host.remove_tables();
         } else if clock::now() + holder::MARGIN >= held.deadline && !Daemon::Holder.is_running(self.paths) {
-            let why = "it is not released, and no process keeps its valve";
-            notice::log_change(&mut self.start_error, holder::end_boot_if_armed(self.paths, why).err());
+            notice::log_change(&mut self.start_error, holder::end_boot_if_armed(self.paths, UNKEPT).err());
         }
     }
 
@@ -252,6 +252,9 @@ impl Edge<'_> {
             return Some(Ok(()));
         }
         self.stopping_since.filter(|since| now >= *since + STOP_PATIENCE).map(|_| {
+            if !Daemon::Holder.is_running(self.paths) {
+                holder::end_boot_if_armed(self.paths, UNKEPT)?;
+            }
             Err("The agent ends without a release. Unless it is started again, the valve closes, and Incus waits \
                  after the next boot."
                 .to_owned())

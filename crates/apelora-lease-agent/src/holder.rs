@@ -70,11 +70,17 @@ pub fn run(paths: &Paths) -> Result<()> {
             [listener.as_fd(), monitor.as_fd()].into_iter().chain(holder.tables.owner_end()),
             TICK,
         );
-        if running.must_end.load(Ordering::Relaxed) {
-            // The tables stand until this returns.
-            return end_boot_if_armed(
-                paths,
-                "it is not released, and the unit that keeps its valve is ending",
+        if running.must_end.swap(false, Ordering::Relaxed) {
+            if holder.held.is_none() || power::shutdown_under_way(paths).is_some() {
+                // The tables stand until this returns.
+                return end_boot_if_armed(
+                    paths,
+                    "it is not released, and the unit that keeps its valve is ending",
+                );
+            }
+            // If a shutdown was missed, systemd kills this process, and `ended` finds no agent.
+            notice::log(
+                "This process keeps a valve, so it ignores the signal. It ends by itself after the agent.",
             );
         }
         holder.watch(monitor.has_news());
@@ -115,6 +121,14 @@ pub fn ended(paths: &Paths) -> Result<()> {
     if Daemon::Holder.is_running(paths) {
         return Ok(());
     }
+    let has_time = Held::recorded(paths).is_some_and(|held| clock::now() + MARGIN < held.deadline);
+    if has_time && Daemon::Agent.is_running(paths) && power::shutdown_under_way(paths).is_none() {
+        return Err(
+            "The process that kept the valve has ended. The agent restarts the host, unless a new one or a \
+                    release comes before the lease ends."
+                .to_owned(),
+        );
+    }
     end_boot_if_armed(paths, "it is not released, and the process that kept its valve has ended")
 }
 
@@ -149,6 +163,7 @@ impl<'a> Holder<'a> {
             posted: None,
         };
         if holder.held.is_some() {
+            holder.rules.users = Users::read();
             holder.look_around();
             holder.write();
         } else if let Err(error) = holder.remove() {

@@ -15,7 +15,7 @@ use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Flock, FlockType, Pid, fcntl_getlk};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::consts::{FORBIDDEN, SIGBUS, SIGCHLD, SIGINT, SIGTERM};
 
 use crate::Result;
 use crate::paths::Paths;
@@ -54,8 +54,10 @@ impl Daemon {
         fcntl_lock(&lock, FlockOperation::NonBlockingLockExclusive)
             .map_err(|_| format!("`apelora-lease {}` is running already.", self.name()))?;
         let must_end = Arc::default();
-        for (signal, flag) in [(SIGTERM, &must_end), (SIGINT, &must_end), (SIGHUP, &Arc::default())] {
-            signal_hook::flag::register(signal, Arc::clone(flag))
+        for signal in caught_signals() {
+            let flag =
+                if [SIGTERM, SIGINT].contains(&signal) { Arc::clone(&must_end) } else { Arc::default() };
+            signal_hook::flag::register(signal, flag)
                 .map_err(|error| format!("Cannot handle signals: {error}."))?;
         }
         let unlocked = mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE).err().map(|error| {
@@ -77,6 +79,12 @@ impl Daemon {
     pub fn pid(self, paths: &Paths) -> Option<Pid> {
         self.lock(paths)?.pid
     }
+}
+
+/// All signals that would end or stop the process, but for those that report its own faults.
+fn caught_signals() -> impl Iterator<Item = i32> {
+    // The C library keeps the numbers in between for its threads.
+    (1..32).chain(34..=64).filter(|signal| !FORBIDDEN.contains(signal) && ![SIGBUS, SIGCHLD].contains(signal))
 }
 
 /// Sleeps until one of `sources` can be read, a signal arrives, or `limit` has passed.
