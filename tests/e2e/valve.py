@@ -585,6 +585,40 @@ def members_that_were_opened_by_hand_bar_no_late_one_even_after_a_reboot_without
 
 
 
+@scenario
+def a_systemd_that_reads_nothing_closes_no_valve() -> None:
+    with armed() as site:
+        s1, path = site.s1, str(site.s1.root / "notify")
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as unread, contextlib.ExitStack() as stack:
+            unread.bind(path)
+            filler = stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK))
+            with contextlib.suppress(BlockingIOError):
+                while filler.sendto(b"x", path):
+                    pass
+            s1.signal("KILL", "agent")
+            s1.agent.wait(10)
+            s1.start_agent(f"env NOTIFY_SOCKET={path}")
+            never_closes(site, time.time())
+
+
+@scenario
+def a_disk_that_hangs_closes_no_valve_and_nothing_is_promised_before_it_is_stored() -> None:
+    with armed() as site:
+        s1, since, turn = site.s1, time.time(), site.s1.turn()
+        # Whoever opens a pipe waits for the other end.
+        s1.sh(f"cd {s1.state}; mv state kept; mkfifo state")
+        s1.order(wish=False)
+        s1.is_hindered("cannot write to its disk")
+        never_closes(site, since)
+        s1.becomes("open")
+        s1.sh(f"cd {s1.state}; mv state pipe; cp kept state; cat kept >pipe")
+        s1.is_hindered(None)
+        equal(s1.turn(), turn)
+        s1.order(wish=False)
+        s1.becomes("released")
+
+
+
 if __name__ == "__main__":
     isolate()
     words = [word for word in sys.argv[1:] if word != "--long"]

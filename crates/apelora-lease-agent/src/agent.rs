@@ -9,6 +9,7 @@ use sd_notify::NotifyState;
 
 use crate::conditions::{Conditions, Subject};
 use crate::control::Held;
+use crate::disk::RosterReader;
 use crate::host::ThisHost;
 use crate::paths::{self, Flag, Paths};
 use crate::process::{self, Daemon};
@@ -29,6 +30,7 @@ const ADDRESS_PATIENCE: Duration = Duration::from_secs(60);
 struct Edge<'a> {
     paths: &'a Paths,
     host: ThisHost<'a>,
+    roster: RosterReader,
     conditions: Conditions,
     started_at: Time,
     stopping_since: Option<Time>,
@@ -57,7 +59,8 @@ pub fn run(paths: &Paths, has_systemd: bool) -> Result<()> {
     let _ = paths::remove(&paths.run(HINDRANCE));
     let mut edge = Edge {
         paths,
-        host: ThisHost::new(paths),
+        host: ThisHost::start(paths)?,
+        roster: RosterReader::start(paths)?,
         conditions: Conditions::start(paths, has_systemd)?,
         started_at: clock::now(),
         stopping_since: None,
@@ -69,14 +72,14 @@ pub fn run(paths: &Paths, has_systemd: bool) -> Result<()> {
         hindrance: None,
         valve: None,
     };
-    let _ = sd_notify::notify(&[NotifyState::Ready]);
+    let alive = process::notify_systemd()?;
     let (mut machine, mut look_at) = (None::<Agent>, Time::ZERO);
     loop {
         if running.must_end.load(Ordering::Relaxed) {
             edge.stopping_since.get_or_insert_with(clock::now);
         }
         if clock::now() >= look_at {
-            let _ = sd_notify::notify(&[NotifyState::Watchdog]);
+            let _ = alive.try_send(());
             edge.look(&mut machine);
             look_at = clock::now() + LOOK_INTERVAL;
         }
@@ -105,7 +108,7 @@ impl Edge<'_> {
         notice::log_change(&mut self.file_error, offered.as_ref().err().cloned());
         let offered = offered.ok().flatten();
         let offered = offered.as_ref().map(|(roster, seat)| (roster, *seat));
-        if machine.is_none() && self.incus_error.is_none() {
+        if machine.is_none() && self.incus_error.is_none() && !self.host.writer.is_busy() {
             let started = self.start(offered);
             notice::log_change(&mut self.start_error, started.as_ref().err().cloned());
             *machine = started.ok();
@@ -127,8 +130,8 @@ impl Edge<'_> {
     }
 
     /// The roster's file, once this host's seat in it is clear.
-    fn offered(&self, stored: Option<&Stored>) -> Result<Option<(Roster, Option<Seat>)>> {
-        let Some(roster) = roster_file::read(self.paths)? else { return Ok(None) };
+    fn offered(&mut self, stored: Option<&Stored>) -> Result<Option<(Roster, Option<Seat>)>> {
+        let Some(roster) = self.roster.latest()? else { return Ok(None) };
         if let Some(stored) = stored.filter(|it| it.seat.is_some() && it.roster.is_same_as(&roster)) {
             return Ok(Some((roster, stored.seat)));
         }
@@ -153,7 +156,8 @@ impl Edge<'_> {
 
     fn start(&mut self, offered: Option<(&Roster, Option<Seat>)>) -> Result<Agent> {
         let path = self.paths.state();
-        let stored = match state::sync(&path).and_then(|()| state::read(&path)) {
+        let synced = if self.paths.is_set(Flag::Synced) { Ok(()) } else { state::sync(&path) };
+        let stored = match synced.and_then(|()| state::read(&path)) {
             Ok(State::Valid(stored)) => Some(stored),
             Ok(State::Missing | State::Damaged) if offered.is_some() => None,
             Ok(_) => return Err("The agent waits for a roster with one of this host's addresses.".to_owned()),

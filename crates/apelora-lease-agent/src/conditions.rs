@@ -10,7 +10,7 @@ use apelora_lease::{Roster, Seat, Time};
 use crate::control::{self, Request};
 use crate::nft::{self, Nft};
 use crate::paths::{Flag, Paths};
-use crate::process::{Daemon, systemctl};
+use crate::process::{self, Daemon, systemctl};
 use crate::{Result, clock, devices, netlink, power, probe};
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -62,9 +62,7 @@ impl Conditions {
         let conditions = Self::default();
         let checker = Checker { paths: paths.clone(), has_systemd, slow: None, probed: None, silent: 0 };
         let shared = conditions.clone();
-        // All of a stack is locked in memory.
-        let started = thread::Builder::new().stack_size(256 << 10).spawn(move || checker.run(&shared));
-        started.map(|_| conditions).map_err(|error| format!("Cannot start a thread: {error}."))
+        process::start_thread(move || checker.run(&shared)).map(|()| conditions)
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {

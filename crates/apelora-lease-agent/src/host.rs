@@ -6,17 +6,19 @@ use apelora_lease::agent::Stored;
 use apelora_lease::{Host, Message, Roster, Seat, Time};
 
 use crate::control::{self, Held, Request};
+use crate::disk::StateWriter;
 use crate::notice::{self, Topic};
 use crate::paths::{Flag, Paths};
 use crate::rules::Ports;
 use crate::sockets::Sockets;
-use crate::{clock, power, state};
+use crate::{Result, clock, power};
 
 /// How long a holder that has not answered is left alone, so that the peers still get their answers.
 const HOLDER_PAUSE: Duration = Duration::from_secs(2);
 
 pub struct ThisHost<'a> {
     paths: &'a Paths,
+    pub writer: StateWriter,
     pub sockets: Option<Sockets>,
     /// Whether the machine knows of the flag [`Flag::OpenedByHand`] that is set. Only then may it clear the flag.
     pub knows_of_opening: bool,
@@ -27,16 +29,17 @@ pub struct ThisHost<'a> {
 }
 
 impl<'a> ThisHost<'a> {
-    pub const fn new(paths: &'a Paths) -> Self {
-        Self {
+    pub fn start(paths: &'a Paths) -> Result<Self> {
+        Ok(Self {
             paths,
+            writer: StateWriter::start(paths)?,
             sockets: None,
             knows_of_opening: false,
             holder_paused_until: Time::ZERO,
             disk_error: None,
             valve_error: None,
             reboot_error: None,
-        }
+        })
     }
 
     fn end_opening(&mut self) {
@@ -65,11 +68,7 @@ impl Host for ThisHost<'_> {
         if stored.is_armed && self.paths.set(Flag::Released, false).is_err() {
             return false;
         }
-        let path = self.paths.state();
-        let error = state::write(&path, stored).err().map(|error| {
-            format!("Cannot write {}: {error}. Free some space there, or repair the disk.", path.display())
-        });
-        notice::log_change(&mut self.disk_error, error);
+        notice::log_change(&mut self.disk_error, self.writer.store(stored).err());
         if self.disk_error.is_none() && !stored.is_armed {
             let _ = (self.paths.set(Flag::Released, true), self.paths.set(Flag::Barred, false));
         }

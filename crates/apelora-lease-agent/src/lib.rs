@@ -10,6 +10,7 @@ mod clock;
 mod conditions;
 mod control;
 mod devices;
+mod disk;
 mod gate;
 mod holder;
 mod host;

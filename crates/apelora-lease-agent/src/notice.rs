@@ -5,6 +5,8 @@ use std::io::Write as _;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 
 use rustix::fs::OFlags;
+use rustix::io::Errno;
+use rustix::net::{SendFlags, send};
 
 use crate::paths::{self, Paths};
 
@@ -35,8 +37,12 @@ impl Topic {
     }
 }
 
+/// Writes a line to the journal. It is dropped if the journal has stopped reading, so that no renewal waits.
 pub fn log(text: &str) {
-    let _ = std::io::stderr().write_all(format!("{text}\n").as_bytes());
+    let (mut stderr, line) = (std::io::stderr(), format!("{text}\n"));
+    if send(&stderr, line.as_bytes(), SendFlags::DONTWAIT | SendFlags::NOSIGNAL) == Err(Errno::NOTSOCK) {
+        let _ = stderr.write_all(line.as_bytes());
+    }
 }
 
 /// Logs `text`, unless it is what `last` remembers.

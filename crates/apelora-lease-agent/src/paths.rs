@@ -26,6 +26,8 @@ pub enum Flag {
     Released,
     /// The agent knows that this boot is barred, even if it could not store that.
     Barred,
+    /// The agent's latest write is on the disk, so the next agent need not wait for a sync.
+    Synced,
     /// The probe has passed with the roster of this generation.
     Probed(u64),
 }
@@ -75,6 +77,7 @@ impl Paths {
             Flag::OpenedByHand => self.run("opened-by-hand"),
             Flag::Released => self.run("released"),
             Flag::Barred => self.run("barred"),
+            Flag::Synced => self.run("synced"),
             Flag::Probed(generation) => self.run(&format!("probed-{generation}")),
         }
     }

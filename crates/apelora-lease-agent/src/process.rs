@@ -8,6 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::process::{Child, Command};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, poll};
@@ -15,6 +16,7 @@ use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Flock, FlockType, Pid, fcntl_getlk};
+use sd_notify::NotifyState;
 use signal_hook::consts::{FORBIDDEN, SIGBUS, SIGCHLD, SIGINT, SIGTERM};
 
 use crate::Result;
@@ -85,6 +87,24 @@ impl Daemon {
 fn caught_signals() -> impl Iterator<Item = i32> {
     // The C library keeps the numbers in between for its threads.
     (1..32).chain(34..=64).filter(|signal| !FORBIDDEN.contains(signal) && ![SIGBUS, SIGCHLD].contains(signal))
+}
+
+/// Starts a thread with a small stack, because all of a stack is locked in memory.
+pub fn start_thread(work: impl FnOnce() + Send + 'static) -> Result<()> {
+    let started = std::thread::Builder::new().stack_size(256 << 10).spawn(work);
+    started.map(drop).map_err(|error| format!("Cannot start a thread: {error}."))
+}
+
+/// Tells systemd that this process is ready, and then that it lives for each value that is sent.
+///
+/// That blocks once systemd has stopped reading, so a thread does it.
+pub fn notify_systemd() -> Result<SyncSender<()>> {
+    let (alive, signs) = sync_channel(1);
+    start_thread(move || {
+        let _ = sd_notify::notify(&[NotifyState::Ready]);
+        signs.iter().for_each(|()| drop(sd_notify::notify(&[NotifyState::Watchdog])));
+    })?;
+    Ok(alive)
 }
 
 /// Sleeps until one of `sources` can be read, a signal arrives, or `limit` has passed.
