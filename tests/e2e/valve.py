@@ -619,6 +619,57 @@ def a_disk_that_hangs_closes_no_valve_and_nothing_is_promised_before_it_is_store
 
 
 
+@scenario
+def an_armed_member_is_released_when_its_way_becomes_a_tunnel_and_when_tc_redirects() -> None:
+    ipsec = "dst 192.0.2.13/32 src 192.0.2.11/32 dir out"
+    changes = {
+        "the tunnel vx0": ("ip link add vx0 master br0 up type vxlan id 1 dstport 4789", "ip link del vx0"),
+        "tc redirect": (
+            """tc qdisc add dev veth0000000b clsact
+            tc filter add dev veth0000000b ingress u32 match u8 0 255 action mirred egress redirect dev eth1""",
+            "tc qdisc del dev veth0000000b clsact",
+        ),
+        "tc filter with BPF": (
+            "tc qdisc add dev eth1 clsact; tc filter add dev eth1 egress bpf bytecode '1,6 0 0 0'",
+            "tc qdisc del dev eth1 clsact",
+        ),
+        "through IPsec": (f"ip xfrm policy add {ipsec} tmpl proto esp mode transport level use", "ip xfrm policy flush"),
+    }
+    with armed() as site:
+        s1, since = site.s1, time.time()
+        # Incus limits an instance's traffic with such a filter.
+        s1.sh("tc qdisc add dev veth0000000a ingress; tc filter add dev veth0000000a parent ffff: u32 match u32 0 0")
+        for words, (make, undo) in changes.items():
+            s1.sh(make)
+            s1.is_hindered(words)
+            s1.becomes("released")
+            s1.sh(undo)
+            s1.becomes("open", 90)
+        never_closes(site, since)
+
+
+@scenario
+def an_address_on_the_loopback_does_not_arm() -> None:
+    with Site() as site:
+        site.ip("s2", "addr del 192.0.2.12/24 dev eth0; addr add 192.0.2.12/32 dev lo; route add 192.0.2.0/24 dev eth0")
+        site.try_out()
+        site.s2.is_hindered("192.0.2.12 is on lo")
+
+
+@scenario
+def a_lost_address_releases_nobody_although_there_is_a_default_route() -> None:
+    with armed() as site:
+        s1, turn = site.s1, site.s1.turn()
+        site.ip("s1", "addr add 198.51.100.11/24 dev eth1; route add default via 198.51.100.1")
+        site.ip("s1", "addr del 192.0.2.11/24 dev br0")
+        time.sleep(15)
+        site.ip("s1", "addr add 192.0.2.11/24 dev br0")
+        time.sleep(10)
+        s1.becomes("open")
+        equal(s1.turn(), turn)
+
+
+
 if __name__ == "__main__":
     isolate()
     words = [word for word in sys.argv[1:] if word != "--long"]

@@ -8,9 +8,11 @@ use std::time::Duration;
 use apelora_lease::{Roster, Seat, Time};
 
 use crate::control::{self, Request};
+use crate::netlink::Link;
 use crate::nft::{self, Nft};
 use crate::paths::{Flag, Paths};
 use crate::process::{self, Daemon, systemctl};
+use crate::ways::Layout;
 use crate::{Result, clock, devices, netlink, power, probe};
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -115,18 +117,22 @@ impl Checker {
             );
         }
         holder?;
-        let links = subject.read("network devices", netlink::links())?;
-        if let Some(hindrance) = links.as_deref().and_then(devices::untested) {
+        let Some(layout) = subject.read("devices and routes", Layout::read(&subject.roster, subject.seat))?
+        else {
+            return Ok(());
+        };
+        if let Some(hindrance) = devices::untested(&layout.links) {
             return Err(hindrance);
         }
-        check_peers(subject)?;
+        let sound = layout.sound_ways(&subject.roster, subject.seat, subject.is_armed)?;
+        check_tc(subject, &layout.links)?;
         let (until, outcome) = self.slow.take().filter(|it| clock::now() < it.0).unwrap_or_else(|| {
             let outcome = self.check_gate(subject).and_then(|()| check_flowtables(subject));
             (clock::now() + if outcome.is_ok() { PASSED_FOR } else { FAILED_FOR }, outcome)
         });
         self.slow = Some((until, outcome.clone()));
         outcome?;
-        self.check_probe(subject)
+        self.check_probe(&sound, subject.seat)
     }
 
     fn check_holder(&mut self, subject: &Subject) -> Result<()> {
@@ -158,8 +164,8 @@ impl Checker {
             .into())
     }
 
-    fn check_probe(&mut self, subject: &Subject) -> Result<()> {
-        let generation = subject.roster.generation;
+    fn check_probe(&mut self, roster: &Roster, seat: Seat) -> Result<()> {
+        let generation = roster.generation;
         if self.paths.is_set(Flag::Probed(generation)) {
             return Ok(());
         }
@@ -167,7 +173,7 @@ impl Checker {
         {
             return Err(why.clone());
         }
-        probe::run(&subject.roster, subject.seat).inspect_err(|why| {
+        probe::run(roster, seat).inspect_err(|why| {
             let pause = if why.starts_with(probe::UNFINISHED) { Duration::ZERO } else { FAILED_FOR };
             self.probed = Some((clock::now() + pause, generation, why.clone()));
         })?;
@@ -177,20 +183,21 @@ impl Checker {
     }
 }
 
-/// A router between members may learn its routes from protocols that a closed valve stops.
-fn check_peers(subject: &Subject) -> Result<()> {
-    for (_, peer) in subject.roster.seats().filter(|(seat, _)| *seat != subject.seat) {
-        let routes: Vec<_> = peer.addresses.iter().filter_map(|it| netlink::is_on_link(*it).ok()).collect();
-        // Routes vanish while a link is down.
-        let is_cut_off = routes.is_empty() && subject.is_armed;
-        if !routes.contains(&true) && !is_cut_off {
-            return Err(format!(
-                "{} is not on the same link; connect the members without a router",
-                peer.name
-            ));
-        }
+fn check_tc(subject: &Subject, links: &[Link]) -> Result<()> {
+    if subject.read("tc actions", netlink::has_tc_redirect())? == Some(true) {
+        return Err(
+            "it has a tc redirect or mirror, which bypasses the valve; remove what `tc actions list action \
+                    mirred` shows, or use a BMC"
+                .to_owned(),
+        );
     }
-    Ok(())
+    let opaque = subject.read("tc filters", netlink::opaque_tc_filters())?.unwrap_or_default();
+    match links.iter().find(|link| opaque.contains(&link.index)) {
+        Some(Link { name, .. }) => Err(format!(
+            "its device {name} has a tc filter with BPF or offload, which may bypass the valve; remove it, or use a BMC"
+        )),
+        None => Ok(()),
+    }
 }
 
 fn check_flowtables(subject: &Subject) -> Result<()> {

@@ -16,7 +16,7 @@ const TESTED: [&str; 9] = ["", "veth", "tun", "bridge", "bond", "vlan", "macvlan
 const TESTED_BONDS: [&str; 2] = ["active-backup", "802.3ad"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Role {
+pub enum Role {
     /// Frames may leave the host through it. Whatever is not known to be something else is an uplink.
     Uplink,
     /// It sends only through other devices of this host.
@@ -25,7 +25,7 @@ enum Role {
     Inward,
 }
 
-fn role(link: &Link) -> Role {
+pub fn role(link: &Link) -> Role {
     let is_named_by_incus = |prefix| {
         let rest = link.name.strip_prefix(prefix).unwrap_or_default();
         rest.len() == 8 && rest.bytes().all(|digit| digit.is_ascii_hexdigit())
@@ -110,16 +110,17 @@ pub fn untested(links: &[Link]) -> Option<String> {
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use super::*;
 
-    fn link(index: u32, name: &str, kind: &str) -> Link {
+    pub fn link(index: u32, name: &str, kind: &str) -> Link {
         Link {
             index,
             name: name.into(),
             kind: kind.into(),
             medium: ARPHRD_ETHER,
             is_up: true,
+            has_carrier: true,
             ..Link::default()
         }
     }

@@ -27,6 +27,7 @@ mod rules;
 mod sockets;
 mod state;
 mod tables;
+mod ways;
 
 use std::io::Write as _;
 use std::path::Path;

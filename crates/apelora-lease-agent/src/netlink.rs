@@ -1,6 +1,7 @@
-//! Asks the kernel about devices, addresses and routes, and deletes tables without `nft`.
+//! Asks the kernel about devices, addresses, routes, IPsec and tc, and deletes tables without `nft`.
 //!
-//! The numbers are those of `linux/netlink.h`, `rtnetlink.h`, `if_link.h`, `if_addr.h` and `netfilter/nf_tables.h`.
+//! The numbers are those of `linux/netlink.h`, `rtnetlink.h`, `if_link.h`, `if_addr.h`, `pkt_cls.h`, `xfrm.h` and
+//! `netfilter/nf_tables.h`.
 //!
 //! The crate `netlink-packet-route` is not used, because it rejects a whole message if it cannot decode one attribute.
 //! A kernel update could then close a valve. This module reads only the attributes that it needs.
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 use apelora_lease::roster::common_bits;
 use rustix::io::{Errno, retry_on_intr};
-use rustix::net::netlink::{NETFILTER, SocketAddrNetlink};
+use rustix::net::netlink::{NETFILTER, SocketAddrNetlink, XFRM};
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType};
 
@@ -47,8 +48,32 @@ const IFA_F_SECONDARY: u8 = 0x01;
 const IFA_F_NODAD: u8 = 0x02;
 const IFA_F_PERMANENT: u8 = 0x80;
 const RTA_DST: u16 = 1;
+const RTA_SRC: u16 = 2;
+const RTA_OIF: u16 = 4;
 const RTA_GATEWAY: u16 = 5;
 const RTA_VIA: u16 = 18;
+
+const AF_INET: u8 = 2;
+const AF_INET6: u8 = 10;
+const IFF_LOWER_UP: u32 = 1 << 16;
+
+const RTM_GETQDISC: u16 = 38;
+const RTM_GETTFILTER: u16 = 46;
+const RTM_GETACTION: u16 = 50;
+const TCA_KIND: u16 = 1;
+const TCA_OPTIONS: u16 = 2;
+const TCA_ACT_TAB: u16 = 1;
+const TCA_ACT_KIND: u16 = 1;
+const TCA_FLOWER_FLAGS: u16 = 22;
+const TCA_CLS_FLAGS_IN_HW: u32 = 1 << 2;
+/// The parent of the qdiscs `ingress` and `clsact`.
+const TC_H_INGRESS: u32 = 0xffff_fff1;
+/// The parents of their filters, for ingress and for egress.
+const TC_H_SIDES: [u32; 2] = [0xffff_fff2, 0xffff_fff3];
+
+const XFRM_MSG_GETPOLICY: u16 = 21;
+const XFRMA_TMPL: u16 = 5;
+const XFRM_POLICY_OUT: u8 = 1;
 
 /// By their numbers in `linux/if_bonding.h`.
 const BOND_MODES: [&str; 7] =
@@ -70,6 +95,7 @@ pub struct Link {
     /// Its `ARPHRD_` number.
     pub medium: u16,
     pub is_up: bool,
+    pub has_carrier: bool,
     pub mac: Option<[u8; 6]>,
     /// The bridge or bond that it is a port of.
     pub master: Option<u32>,
@@ -96,6 +122,7 @@ pub fn links() -> io::Result<Vec<Link>> {
             kind,
             medium: short(&head[2..])?,
             is_up: number(&head[8..])? & 1 != 0,
+            has_carrier: number(&head[8..])? & IFF_LOWER_UP != 0,
             mac: attribute(rest, IFLA_ADDRESS).and_then(|mac| mac.try_into().ok()),
             master: index(IFLA_MASTER),
             lower: index(IFLA_LINK).filter(|_| index(IFLA_LINK_NETNSID).is_none()),
@@ -161,18 +188,79 @@ pub fn addresses() -> io::Result<Vec<Address>> {
     })
 }
 
-/// Whether the route to `address` has no gateway. Fails if there is no route.
-pub fn is_on_link(address: IpAddr) -> io::Result<bool> {
-    let (family, bits, bytes) = match address {
-        IpAddr::V4(address) => (2, 32, address.octets().to_vec()),
-        IpAddr::V6(address) => (10, 128, address.octets().to_vec()),
+/// How a packet leaves the host.
+#[derive(Clone, Copy, Debug)]
+pub struct Route {
+    /// The index of its device.
+    pub device: u32,
+    pub has_gateway: bool,
+}
+
+/// The route between two addresses of one family; `None` if there is none.
+pub fn route(from: IpAddr, to: IpAddr) -> io::Result<Option<Route>> {
+    let octets = |address| match address {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
     };
-    let body = with_attribute(&[family, bits, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0], RTA_DST, &bytes);
-    let routes = exchange(None, &message(RTM_GETROUTE, NLM_F_ACK, &body), |body| {
+    let (family, bits) = if to.is_ipv4() { (AF_INET, 32) } else { (AF_INET6, 128) };
+    let body = with_attribute(&[family, bits, bits, 0, 0, 0, 0, 0, 0, 0, 0, 0], RTA_DST, &octets(to));
+    let request = message(RTM_GETROUTE, NLM_F_ACK, &with_attribute(&body, RTA_SRC, &octets(from)));
+    let routes = exchange(None, &request, |body| {
         let rest = body.get(12..)?;
-        Some(attribute(rest, RTA_GATEWAY).or_else(|| attribute(rest, RTA_VIA)).is_none())
+        let has_gateway = attribute(rest, RTA_GATEWAY).or_else(|| attribute(rest, RTA_VIA)).is_some();
+        Some(Route { device: number(attribute(rest, RTA_OIF)?)?, has_gateway })
+    });
+    match routes.as_ref().err().and_then(Errno::from_io_error) {
+        // The last two are a route of the type `blackhole` or `prohibit`.
+        Some(Errno::NETUNREACH | Errno::HOSTUNREACH | Errno::INVAL | Errno::ACCESS) => Ok(None),
+        _ => Ok(routes?.pop()),
+    }
+}
+
+/// The networks to which IPsec carries UDP, each with the length of its prefix.
+pub fn ipsec_destinations() -> io::Result<Vec<(IpAddr, u8)>> {
+    let policies = dump(Some(XFRM), XFRM_MSG_GETPOLICY, &[], |body| {
+        // This is a `struct xfrm_userpolicy_info`.
+        let (policy, rest) = body.split_at_checked(168)?;
+        let length = if short(&policy[40..])? == u16::from(AF_INET) { 4 } else { 16 };
+        let (prefix, protocol, direction) = (policy[42], policy[44], policy[160]);
+        attribute(rest, XFRMA_TMPL).filter(|_| direction == XFRM_POLICY_OUT && matches!(protocol, 0 | 17))?;
+        Some((ip(&policy[..length])?, prefix))
+    });
+    match policies.as_ref().err().and_then(Errno::from_io_error) {
+        // The kernel has no IPsec.
+        Some(Errno::PROTONOSUPPORT) => Ok(Vec::new()),
+        _ => policies,
+    }
+}
+
+/// Whether tc has an action that sends frames to another device. The kernel skips the valve's hook for those.
+pub fn has_tc_redirect() -> io::Result<bool> {
+    let kind = with_attribute(&[], TCA_ACT_KIND, b"mirred\0");
+    let body = with_attribute(&[0; 4], TCA_ACT_TAB, &with_attribute(&[], 1, &kind));
+    Ok(!dump(None, RTM_GETACTION, &body, |body| {
+        attribute(attribute(body.get(4..)?, TCA_ACT_TAB)?, 0).map(drop)
+    })?
+    .is_empty())
+}
+
+/// The devices whose tc filters run a BPF program, or ask the card to apply them. Either can redirect unseen.
+pub fn opaque_tc_filters() -> io::Result<Vec<u32>> {
+    let mut devices = dump(None, RTM_GETQDISC, &[0; 20], |body| {
+        (number(body.get(12..)?)? == TC_H_INGRESS).then(|| number(&body[4..]))?
     })?;
-    Ok(routes == [true])
+    devices.dedup();
+    let mut found = Vec::new();
+    for (device, parent) in devices.into_iter().flat_map(|device| TC_H_SIDES.map(|parent| (device, parent))) {
+        let request = [0, device, 0, parent, 0].map(u32::to_ne_bytes).concat();
+        found.extend(dump(None, RTM_GETTFILTER, &request, |body| {
+            let rest = body.get(20..)?;
+            let (kind, options) = (text(attribute(rest, TCA_KIND)?), attribute(rest, TCA_OPTIONS)?);
+            let flags = attribute(options, TCA_FLOWER_FLAGS).and_then(number).filter(|_| kind == "flower");
+            (kind == "bpf" || flags.is_some_and(|flags| flags & TCA_CLS_FLAGS_IN_HW != 0)).then_some(device)
+        })?);
+    }
+    Ok(found)
 }
 
 /// Deletes a table of the `NFPROTO_` family, unless it is missing. The kernel refuses if a process owns it.

@@ -213,8 +213,8 @@ impl Rules {
             Some(format!("meta mark {mark} ip6 nexthdr {{ 0, 58 }}")),
             set(&self.ports.open).map(|ports| format!("meta mark {mark} udp sport {ports}")),
             set(&self.ports.open).map(|ports| format!("meta mark {mark} udp dport {ports}")),
-            // LACP.
-            Some("meta pkttype host meta protocol 0x8809".to_owned()),
+            // LACP, and 802.1X, without which the switch would keep the port shut.
+            Some("meta pkttype host meta protocol { 0x8809, 0x888e }".to_owned()),
             own_v4.map(|own| format!("meta pkttype host arp saddr ip {own}")),
             // DHCP from a raw socket: the ports 68 and 67 behind a header without options.
             macs.map(|own| {
