@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterator
 
 from harness import equal, report
-from valve_lab import LEASE, OPEN_PORT, PORT, TUNNEL_END, Site, isolate, network, until
+from valve_lab import LEASE, OPEN_PORT, PORT, TUNNEL_END, Site, isolate, network, sh, until
 from valve_sender import EXEMPT, GUARDED
 
 SCENARIOS: list[tuple[str, Callable[[], None]]] = []
@@ -667,6 +667,49 @@ def a_lost_address_releases_nobody_although_there_is_a_default_route() -> None:
         time.sleep(10)
         s1.becomes("open")
         equal(s1.turn(), turn)
+
+
+
+@scenario
+def a_closed_valve_answers_arp_for_its_own_address_and_not_for_a_floating_one() -> None:
+    floating = ["192.0.2.100", "192.0.2.101", "2001:db8::100"]
+
+    def claimed() -> list[str]:
+        site.ip("switch", "neigh flush dev br0")
+        with network(site.switch):
+            for address in [site.s1.address, *floating]:
+                with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as udp:
+                    udp.sendto(b"", (address, 9))
+        time.sleep(2)
+        known = sh(f"ip -n {site.switch} neigh show dev br0").splitlines()
+        return sorted(line.split()[0] for line in known if "02:00:00:00:00:11" in line and not line.startswith("fe80"))
+
+    with armed() as site:
+        site.ip("s1", "addr add 192.0.2.100/32 dev br0; addr add 192.0.2.101/24 dev br0")
+        site.ip("s1", "addr add 2001:db8::100/128 dev br0 nodad")
+        assert set(claimed()) >= {site.s1.address, *floating}
+        site.s2.order(bar=(0, 1))
+        site.s1.becomes("barred")
+        equal([it for it in claimed() if it != "2001:db8::11"], [site.s1.address])
+
+
+@scenario
+def a_saved_firewall_cuts_off_neither_a_released_member_nor_the_agent_of_a_closed_one() -> None:
+    with armed() as site:
+        s1, saved = site.s1, site.s1.root / "nftables.conf"
+        saved.write_text("flush ruleset\n" + s1.sh("for it in inet netdev; do nft list table $it apelora_valve_spare; done"))
+        s1.signal("KILL", "valve")
+        s1.holder.wait(20)
+        s1.start_holder()
+        site.cut()
+        until(lambda: "valve is closed" in s1.text(MOTD), LEASE + 5, "the valve closes")
+        s1.sh(f"nft -f {saved}")
+        site.heal()
+        until(lambda: not s1.text(MOTD), 20, "the valve opens")
+        s1.order(wish=False)
+        s1.becomes("released")
+        s1.sh(f"nft -f {saved}")
+        until(lambda: not s1.tables(), 10, "the saved tables are removed")
 
 
 

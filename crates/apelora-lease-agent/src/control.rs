@@ -3,6 +3,7 @@
 //! The two sides are of different versions after an upgrade. Only add variants, and fields that have a default.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::net::IpAddr;
 use std::os::unix::net::UnixStream;
 use std::thread;
 use std::time::Duration;
@@ -37,6 +38,9 @@ pub enum Request {
 pub struct Held {
     pub deadline: Time,
     pub ports: Ports,
+    /// The member's addresses in the roster.
+    #[serde(default)]
+    pub addresses: Vec<IpAddr>,
 }
 
 impl Held {

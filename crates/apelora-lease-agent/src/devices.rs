@@ -26,13 +26,15 @@ pub enum Role {
 }
 
 pub fn role(link: &Link) -> Role {
-    let is_named_by_incus = |prefix| {
+    let has_random_name = |prefix, digits| {
         let rest = link.name.strip_prefix(prefix).unwrap_or_default();
-        rest.len() == 8 && rest.bytes().all(|digit| digit.is_ascii_hexdigit())
+        rest.len() == digits && rest.bytes().all(|digit| digit.is_ascii_hexdigit())
     };
+    let is_named_by_incus = |prefix| has_random_name(prefix, 8);
     match link.kind.as_str() {
         _ if link.medium == ARPHRD_LOOPBACK => Role::Inward,
-        "veth" if is_named_by_incus("veth") => Role::Inward,
+        // The shorter names are Docker's. A rewrite of the tables can fail if such a device leaves meanwhile.
+        "veth" if is_named_by_incus("veth") || has_random_name("veth", 7) => Role::Inward,
         "tun" if is_named_by_incus("tap") => Role::Inward,
         "macvlan" | "macvtap" if link.lower.is_some() && is_named_by_incus("mac") => Role::Inward,
         "bridge" | "bond" => Role::Stacked,
@@ -52,20 +54,26 @@ pub struct Network {
     /// The devices to cover. One that is made again under its old name has a new index.
     pub uplinks: BTreeSet<(u32, String)>,
     pub macs: BTreeSet<[u8; 6]>,
+    /// The addresses that the host still claims behind a closed valve.
     pub addresses: BTreeSet<IpAddr>,
 }
 
 impl Network {
-    pub fn read() -> Result<Self> {
+    /// `own` are the member's addresses in the roster. An older agent names none, and then all addresses are claimed.
+    pub fn read(own: &[IpAddr]) -> Result<Self> {
         let unreadable = |error| format!("the network devices cannot be listed: {error}");
-        Self::of(&netlink::links().map_err(unreadable)?, &netlink::addresses().map_err(unreadable)?)
+        Self::of(&netlink::links().map_err(unreadable)?, &netlink::addresses().map_err(unreadable)?, own)
     }
 
-    fn of(links: &[Link], addresses: &[Address]) -> Result<Self> {
+    fn of(links: &[Link], addresses: &[Address], own: &[IpAddr]) -> Result<Self> {
         let mut network = Self::default();
         for link in links.iter().filter(|link| role(link) != Role::Inward) {
             network.macs.extend(link.mac);
-            network.addresses.extend(addresses.iter().filter(|it| it.device == link.index).map(|it| it.ip));
+            let is_claimed = |it: &&Address| {
+                own.is_empty() || own.contains(&it.ip) || !may_float(it, link, addresses, own)
+            };
+            let on_link = addresses.iter().filter(|it| it.device == link.index);
+            network.addresses.extend(on_link.filter(is_claimed).map(|it| it.ip));
             if role(link) == Role::Uplink {
                 if is_plain(&link.name) {
                     network.uplinks.insert((link.index, link.name.clone()));
@@ -76,6 +84,23 @@ impl Network {
         }
         Ok(network)
     }
+}
+
+/// Whether an address of `link` looks like one that keepalived or Pacemaker moves between hosts.
+///
+/// They add it with the longest prefix, beside the host's own address of that subnet, or on a device with a MAC of VRRP.
+pub fn may_float(address: &Address, link: &Link, all: &[Address], own: &[IpAddr]) -> bool {
+    let is_single = address.prefix == (if address.ip.is_ipv4() { 32 } else { 128 }) && !address.has_peer;
+    // IPv6 does not mark a second address.
+    let has_rival = address.ip.is_ipv6()
+        && all.iter().filter(|other| other.ip != address.ip && other.has_neighbour(address.ip)).any(
+            |other| {
+                other.device == address.device
+                    && (own.contains(&other.ip) || (address.is_unchecked && !other.is_unchecked))
+            },
+        );
+    let has_virtual_mac = matches!(link.mac, Some([0x00, 0x00, 0x5e, 0x00, 0x01 | 0x02, _]));
+    has_virtual_mac || (!address.is_dynamic && (is_single || address.is_secondary || has_rival))
 }
 
 /// The first device that is in use and was not tested with the valve, as a hindrance.
@@ -139,16 +164,48 @@ pub mod tests {
             Link { lower: Some(2), ..link(9, "eno1.7", "vlan") },
             link(10, "from-outside", "macvlan"),
             link(11, "novel0", "novel"),
+            link(12, "veth0a1b2c3", "veth"),
         ];
-        let uplinks = Network::of(&links, &[]).unwrap().uplinks;
+        let uplinks = Network::of(&links, &[], &[]).unwrap().uplinks;
         assert_eq!(uplinks.iter().map(|it| it.0).collect::<Vec<_>>(), [2, 3, 5, 7, 10, 11]);
+    }
+
+    #[test]
+    fn a_closed_valve_claims_the_rosters_addresses_and_none_that_may_float() {
+        let links = [
+            link(1, "eno1", ""),
+            Link { mac: Some([0, 0, 0x5e, 0, 1, 7]), lower: Some(1), ..link(2, "vrrp.7", "macvlan") },
+        ];
+        let at = |text| Address::parse(1, text);
+        let claimed = [
+            at("192.0.2.1/32"),
+            at("198.51.100.1/24"),
+            Address { is_dynamic: true, ..at("203.0.113.1/32") },
+            Address { has_peer: true, ..at("203.0.113.2/32") },
+            at("2001:db8::1/64"),
+            at("2001:db8:1::1/64"),
+            Address { is_unchecked: true, ..at("2001:db8:2::1/64") },
+            at("fe80::1/64"),
+        ];
+        let floating = [
+            at("192.0.2.100/32"),
+            Address { is_secondary: true, ..at("198.51.100.100/24") },
+            Address::parse(2, "10.0.0.100/24"),
+            at("2001:db8::100/64"),
+            Address { is_unchecked: true, ..at("2001:db8:1::100/64") },
+            at("2001:db8:3::100/128"),
+        ];
+        let all = [&claimed[..], &floating].concat();
+        let found = |own: &[IpAddr]| Network::of(&links, &all, own).unwrap().addresses;
+        assert_eq!(found(&[claimed[0].ip, claimed[4].ip]), claimed.iter().map(|it| it.ip).collect());
+        assert_eq!(found(&[]).len(), all.len());
     }
 
     #[test]
     fn a_name_that_would_break_out_of_a_rule_is_refused() {
         let odd = link(2, "a\";b", "");
-        assert!(Network::of(std::slice::from_ref(&odd), &[]).unwrap_err().contains("rename it"));
-        assert_eq!(Network::of(&[Link { is_up: false, ..odd }], &[]), Ok(Network::default()));
+        assert!(Network::of(std::slice::from_ref(&odd), &[], &[]).unwrap_err().contains("rename it"));
+        assert_eq!(Network::of(&[Link { is_up: false, ..odd }], &[], &[]), Ok(Network::default()));
     }
 
     #[test]

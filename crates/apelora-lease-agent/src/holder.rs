@@ -104,7 +104,8 @@ pub fn run(paths: &Paths) -> Result<()> {
         let is_alone = now > agent_seen + IDLE;
         match &holder.held {
             None if is_alone || (paths.has_systemd() && is_program_replaced()) => return Ok(()),
-            None => {}
+            // A firewall that was saved with the spare tables brings them back whenever it is loaded.
+            None => drop(holder.tables.remove()),
             // The agent has died while it armed or released.
             Some(_) if is_alone && paths.is_set(Flag::Released) => drop(holder.remove()),
             // A shutdown would only wait for the storage.
@@ -167,7 +168,6 @@ impl<'a> Holder<'a> {
             holder.look_around();
             holder.write();
         } else if let Err(error) = holder.remove() {
-            // A firewall that was saved with the spare tables brings them back at a boot.
             notice::log(&format!("Of an earlier valve, {error}."));
         }
         Ok(holder)
@@ -184,9 +184,12 @@ impl<'a> Holder<'a> {
                 format!("its valve cannot write to /run ({error}); free some space there")
             })?;
             self.rules.users = Users::read();
+        }
+        let is_known = self.held.as_ref().is_some_and(|before| before.addresses == held.addresses);
+        self.held = Some(held);
+        if !is_known {
             self.look_around();
         }
-        self.held = Some(held);
         self.write();
         self.problem.clone().map_or(Ok(()), Err)
     }
@@ -202,7 +205,7 @@ impl<'a> Holder<'a> {
 
     /// Reads the devices and addresses. Returns whether the tables must be written.
     fn look_around(&mut self) -> bool {
-        let read = Network::read();
+        let read = Network::read(self.held.as_ref().map_or(&[], |held| &held.addresses));
         self.blind = read.as_ref().err().cloned();
         let Ok(network) = read else { return true };
         network != std::mem::replace(&mut self.rules.network, network.clone())

@@ -10,7 +10,7 @@ use crate::disk::StateWriter;
 use crate::notice::{self, Topic};
 use crate::paths::{Flag, Paths};
 use crate::rules::Ports;
-use crate::sockets::Sockets;
+use crate::sockets::{self, Sockets};
 use crate::{Result, clock, power};
 
 /// How long a holder that has not answered is left alone, so that the peers still get their answers.
@@ -88,8 +88,9 @@ impl Host for ThisHost<'_> {
         let was_opened = self.knows_of_opening;
         self.end_opening();
         let ports = Ports { agent: roster.port, open: roster.open_ports.clone() };
-        let answer =
-            control::ask(self.paths, &Request::Hold(Held { deadline, ports })).unwrap_or_else(|error| {
+        let addresses = self.sockets.iter().flat_map(|it| sockets::addresses(roster, it.seat)).collect();
+        let answer = control::ask(self.paths, &Request::Hold(Held { deadline, ports, addresses }))
+            .unwrap_or_else(|error| {
                 self.holder_paused_until = clock::now() + HOLDER_PAUSE;
                 Err(format!("its process does not answer: {error}"))
             });

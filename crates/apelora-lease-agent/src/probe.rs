@@ -12,7 +12,7 @@ use crate::clock::{self, Moment};
 use crate::devices::Network;
 use crate::nft::Nft;
 use crate::rules::{self, Family, Limits, Ports, Rules, Table, Users};
-use crate::sockets::Sockets;
+use crate::sockets::{self, Sockets};
 use crate::{Result, process};
 
 pub const UNFINISHED: &str = "its probe has not finished";
@@ -38,7 +38,8 @@ pub fn run(roster: &Roster, seat: Seat) -> Result<()> {
         [(Family::Inet, true), (Family::Inet, false), (Family::Netdev, true), (Family::Netdev, false)];
 
     let mut nft = Nft::start().map_err(|why| failed(&why))?;
-    let (network, mark) = (Network::read()?, rules::secret()?);
+    let (network, mark) =
+        (Network::read(&Vec::from_iter(sockets::addresses(roster, seat)))?, rules::secret()?);
     let ports = Ports { agent: agent.port(), open: Vec::new() };
     let rules = Rules { network, users: Users::default(), ports, mark, only_port: None };
     let mut install = |family, sockets: &Sockets| {

@@ -89,7 +89,7 @@ impl Sockets {
     }
 }
 
-fn addresses(roster: &Roster, seat: Seat) -> impl Iterator<Item = IpAddr> {
+pub fn addresses(roster: &Roster, seat: Seat) -> impl Iterator<Item = IpAddr> {
     roster.members.get(usize::from(seat)).into_iter().flat_map(|member| member.addresses.iter().copied())
 }
 

@@ -59,7 +59,8 @@ impl Owner {
     }
 
     fn renew_spare(&mut self, deadline: Time) -> Result<()> {
-        if self.has_made_spare && self.write(SPARE, false, deadline).is_ok() {
+        // A saved firewall may bring back a spare with another mark, which would stop the agents behind a closed valve.
+        if self.has_made_spare && clock::now() < deadline && self.write(SPARE, false, deadline).is_ok() {
             return Ok(());
         }
         let made = self.write(SPARE, true, deadline);
