@@ -410,6 +410,10 @@ def a_barred_member_closes_and_refuses_to_open_and_its_next_boot_is_free() -> No
         assert refusal.returncode == 1 and "barred" in refusal.stderr, refusal
         is_closed_since(site, barred)
         assert "have barred it" in s1.text(MOTD)
+        for wish, words in ((False, "does not restart by itself"), (True, "restarts by itself at")):
+            s1.order(wish=wish)
+            until(lambda: words in s1.run("show").stdout, 10, f"`show` says: {words}")  # noqa: B023
+            assert words in s1.text("dev/console") and words in s1.text(MOTD + "-reboot")
         if IS_LONG:
             sleep_until(barred + 170)
             assert not s1.has_rebooted()

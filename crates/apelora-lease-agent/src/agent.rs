@@ -4,13 +4,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use apelora_lease::agent::{Found, Stored};
-use apelora_lease::{Agent, Phase, Roster, Seat, Time, Valve};
+use apelora_lease::{Agent, Phase, Reboot, Roster, Seat, Time, Valve};
 use sd_notify::NotifyState;
 
 use crate::conditions::{Conditions, Subject};
 use crate::control::Held;
 use crate::disk::RosterReader;
 use crate::host::ThisHost;
+use crate::notice::Topic;
 use crate::paths::{self, Flag, Paths};
 use crate::process::{self, Daemon};
 use crate::sockets::Sockets;
@@ -44,6 +45,8 @@ struct Edge<'a> {
     start_error: Option<String>,
     hindrance: Option<String>,
     valve: Option<String>,
+    /// Whether the reboot that people were last told about is postponed.
+    told_postponed: Option<bool>,
 }
 
 /// Runs until the lease is switched off, or a signal asks for the end.
@@ -71,6 +74,7 @@ pub fn run(paths: &Paths, has_systemd: bool) -> Result<()> {
         start_error: None,
         hindrance: None,
         valve: None,
+        told_postponed: None,
     };
     let alive = process::notify_systemd()?;
     let (mut machine, mut look_at) = (None::<Agent>, Time::ZERO);
@@ -102,7 +106,8 @@ impl Edge<'_> {
     /// Starts the machine if it can, and tells it what has changed on the host.
     fn look(&mut self, machine: &mut Option<Agent>) {
         if machine.is_none() {
-            notice::log_change(&mut self.incus_error, self.note_running_incus().err());
+            let error = self.note_running_incus().err();
+            notice::log_change(&mut self.incus_error, error);
         }
         let offered = self.offered(machine.as_ref().map(Agent::stored));
         notice::log_change(&mut self.file_error, offered.as_ref().err().cloned());
@@ -243,7 +248,20 @@ impl Edge<'_> {
             }
         }
         agent.tick(clock::now(), &mut self.host);
+        self.tell_reboot(agent);
         notice::log_change(&mut self.valve, Some(sentence(agent.valve(clock::now())).to_owned()));
+    }
+
+    fn tell_reboot(&mut self, agent: &Agent) {
+        let at = clock::Moment::read();
+        let reboot = agent.reboot(at.now);
+        let is_postponed = reboot.map(|reboot| reboot == Reboot::Postponed);
+        if std::mem::replace(&mut self.told_postponed, is_postponed) != is_postponed {
+            match reboot {
+                Some(reboot) => notice::post(self.paths, Topic::Reboot, &notice::reboot(reboot, at.wall)),
+                None => notice::take_down(self.paths, Topic::Reboot),
+            }
+        }
     }
 
     /// How the process ends; `None` while it goes on.

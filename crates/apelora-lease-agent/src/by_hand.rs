@@ -160,6 +160,7 @@ pub fn show(paths: &Paths) -> Result<String> {
         lines.push("The agent has lost its state. Run `apelora network-lease enable` again.".to_owned());
     }
     if Daemon::Agent.is_running(paths) {
+        lines.extend(notice::posted(paths, Topic::Reboot));
         lines.extend(
             std::fs::read_to_string(paths.run(agent::HINDRANCE)).ok().filter(|text| !text.is_empty()),
         );

@@ -3,7 +3,9 @@
 use std::fs::{self, OpenOptions, Permissions};
 use std::io::Write as _;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::time::Duration;
 
+use apelora_lease::Reboot;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 use rustix::net::{SendFlags, send};
@@ -16,7 +18,7 @@ pub const WAY_OUT: &str = "`apelora network-lease open-valve` overrides this, at
 pub const CLOSED: &str = "This member's valve is closed: its network lease has ended, so neither it nor its instances \
     send anything. It opens by itself when the agents of other members answer this one's.";
 pub const BARRED: &str = "This member's valve is closed for the rest of this boot: the other members have barred it, \
-    and may run its instances. It restarts by itself within three minutes.";
+    and may run its instances.";
 pub const HOLDS_INCUS: &str = "Incus waits on this member: it was armed before this boot, so its instances may run \
     elsewhere. Incus starts when the agents of other members answer this one's.";
 
@@ -25,6 +27,7 @@ pub const HOLDS_INCUS: &str = "Incus waits on this member: it was armed before t
 pub enum Topic {
     Valve,
     Gate,
+    Reboot,
 }
 
 impl Topic {
@@ -33,6 +36,7 @@ impl Topic {
         match self {
             Self::Valve => "/run/motd.d/apelora-valve",
             Self::Gate => "/run/motd.d/apelora-incus-gate",
+            Self::Reboot => "/run/motd.d/apelora-valve-reboot",
         }
     }
 }
@@ -74,6 +78,29 @@ pub fn post(paths: &Paths, topic: Topic, text: &str) {
     }
     let _ = fs::write(&file, format!("\nApelora: {text}\n\n"));
     let _ = fs::set_permissions(file, Permissions::from_mode(0o644));
+}
+
+/// The text that is posted about `topic`.
+pub fn posted(paths: &Paths, topic: Topic) -> Option<String> {
+    let text = fs::read_to_string(paths.of(topic.file())).ok()?;
+    Some(text.trim().strip_prefix("Apelora: ")?.to_owned())
+}
+
+/// Says when a barred member reboots. `wall` is the time since 1970.
+pub fn reboot(reboot: Reboot, wall: Duration) -> String {
+    let Reboot::Within(left) = reboot else {
+        return "This host does not restart by itself while it is locked, or Apelora is in a dry run. It does when that \
+                ends, without a shutdown. To restart it now, run `reboot -f -n`."
+            .to_owned();
+    };
+    let at = (wall + left).as_secs() % 86_400;
+    format!(
+        "This host restarts by itself at {:02}:{:02}:{:02} UTC, without a shutdown. A lock postpones that: `apelora member \
+         work start` on another host.",
+        at / 3_600,
+        at / 60 % 60,
+        at % 60
+    )
 }
 
 pub fn take_down(paths: &Paths, topic: Topic) {
