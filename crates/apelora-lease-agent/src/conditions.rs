@@ -140,6 +140,13 @@ impl Checker {
         if needs_start {
             systemctl(&["start", "apelora-valve.service"], PATIENCE);
         }
+        // An older holder resets its host at a signal, so only a release ends it.
+        let holder = Daemon::Holder.pid(&self.paths).filter(|_| self.has_systemd);
+        if holder.is_some_and(|pid| process::is_program_replaced(pid.as_raw_nonzero())) {
+            return Err(
+                "its valve's process is from before an upgrade; that ends once the member is released".into(),
+            );
+        }
         let answer = control::ask(&self.paths, &Request::Check);
         self.silent = if answer.is_ok() { 0 } else { self.silent + 1 };
         match answer {

@@ -3,7 +3,6 @@
 //! It decides nothing about the lease. Only the agent moves the deadline, and the kernel alone enforces it.
 
 use std::os::fd::AsFd as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixListener;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -103,7 +102,10 @@ pub fn run(paths: &Paths) -> Result<()> {
         }
         let is_alone = now > agent_seen + IDLE;
         match &holder.held {
-            None if is_alone || (paths.has_systemd() && is_program_replaced()) => return Ok(()),
+            // After an upgrade, the agent starts the new program.
+            None if is_alone || (paths.has_systemd() && process::is_program_replaced("self")) => {
+                return Ok(());
+            }
             // A firewall that was saved with the spare tables brings them back whenever it is loaded.
             None => drop(holder.tables.remove()),
             // The agent has died while it armed or released.
@@ -142,11 +144,6 @@ pub fn end_boot_if_armed(paths: &Paths, why: &str) -> Result<()> {
     } else {
         power::end_boot(paths, why)
     }
-}
-
-/// Whether an upgrade has replaced the file of this program. The agent then starts the new one.
-fn is_program_replaced() -> bool {
-    std::fs::metadata("/proc/self/exe").is_ok_and(|program| program.nlink() == 0)
 }
 
 impl<'a> Holder<'a> {

@@ -1,9 +1,10 @@
 //! What the two long-running processes have in common, and how they run other programs.
 
+use std::fmt::Display;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _};
 use std::os::fd::{BorrowedFd, OwnedFd};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command};
 use std::sync::Arc;
@@ -81,6 +82,11 @@ impl Daemon {
     pub fn pid(self, paths: &Paths) -> Option<Pid> {
         self.lock(paths)?.pid
     }
+}
+
+/// Whether an upgrade has replaced the program of a process, which is a number or `self`.
+pub fn is_program_replaced(process: impl Display) -> bool {
+    fs::metadata(format!("/proc/{process}/exe")).is_ok_and(|program| program.nlink() == 0)
 }
 
 /// All signals that would end or stop the process, but for those that report its own faults.
