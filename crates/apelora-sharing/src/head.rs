@@ -57,6 +57,8 @@ pub struct HostReport {
     pub is_preparing: bool,
     /// Whether its program knows the proof `cut-off`, and installs the roster of the network lease.
     pub knows_cut_off: bool,
+    /// The addresses that the network lease could use, each with the index of its device and its prefix.
+    pub addresses: Vec<(u32, IpAddr, u8)>,
     /// Why it cannot do what the configuration asks of it.
     pub problem: Option<String>,
 }

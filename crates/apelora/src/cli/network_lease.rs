@@ -11,8 +11,8 @@ use super::common_args::OutputArgs;
 pub(crate) enum NetworkLeaseCommand {
     /// Switch the network lease on, or take in members that have changed.
     ///
-    /// It says what can happen, asks, and tries each member's valve before any may arm. Options that are not given
-    /// stay as they are while the lease is on. After an interruption, repeat it.
+    /// It offers each further network that the members share, says what can happen, asks, and tries each member's
+    /// valve before any may arm. Options that are not given stay as they are while the lease is on. After an interruption, repeat it.
     Enable(NetworkLeaseArgs),
     /// Switch the network lease off, once every member has confirmed its release.
     Disable {
@@ -33,7 +33,7 @@ pub(crate) enum NetworkLeaseCommand {
 }
 
 /// Options of `network-lease enable`.
-#[derive(Debug, Default, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct NetworkLeaseArgs {
     /// UDP port on which the members renew their leases [default: 7386]
     #[arg(long, value_parser = value_parser!(u16).range(1..))]

@@ -12,6 +12,7 @@ use apelora_lease::{BARRED_REBOOT, LEASE, Phase, Roster, Round, roster};
 use apelora_sharing::{HostReport, Key};
 
 use super::layout::{Layout, address_of};
+use super::networks;
 use crate::cli::{ConfigArgs, NetworkLeaseArgs};
 use crate::command_error::CommandError;
 use crate::commands::{api_client, setup};
@@ -61,7 +62,17 @@ pub(super) fn enable(args: &NetworkLeaseArgs, environment: &EnvVars) -> Result<(
         )
     })?;
     let hosts = run.joined.version.roster().hosts;
-    let wanted = Layout::wanted(cluster, &hosts, run.roster.as_ref(), args).map_err(CommandError::escaped)?;
+    let layout =
+        |args| Layout::wanted(cluster, &hosts, run.roster.as_ref(), args).map_err(CommandError::escaped);
+    let mut with_offers = args.clone();
+    // An interrupted change goes on as it is.
+    if matches!(run.phase(), Phase::On | Phase::Off) {
+        let members = layout(args)?.members;
+        let reports = run.agents()?.ask_all::<HostReport>(hosts.clone(), Request::Refresh)?.into_iter();
+        let reports = reports.filter_map(|(name, report)| Some((name, report.ok()?))).collect();
+        with_offers.member_address.extend(networks::offer(&members, &reports, args.yes)?);
+    }
+    let wanted = layout(&with_offers)?;
     let step = next_step(Some(&wanted), &run.look()?);
     if step != Step::Done {
         // The way back from an interrupted release needs no other host.

@@ -6,6 +6,7 @@
 pub(super) mod advice;
 mod change;
 mod layout;
+mod networks;
 pub(super) mod release;
 mod show;
 

@@ -129,6 +129,7 @@ impl Agent {
                 && has_booted(),
             is_preparing: is_unfinished,
             knows_cut_off: true,
+            addresses: apelora_lease_agent::usable_addresses(),
             problem: lock(&self.problem).clone().or(unfinished).or_else(|| lock(&self.chore_problem).clone()),
         }
     }
