@@ -18,11 +18,12 @@ from protect_lease_site import (
     agent_pid,
     has_valve,
     kill_agent_for_good,
+    programs_in_use,
     shown,
     sleep_until,
     valve,
 )
-from protect_operator import tokens
+from protect_operator import Job, tokens
 from protect_power import Server
 from protect_setup import SETUP, add_bmc, install, verdict, wait
 from protect_switch import Frames
@@ -32,6 +33,7 @@ YES = {r"\byes\b.*[:?] $": lambda _: "yes"}
 # In seconds: a peer's wait after its last promise, and a barred member's wait before it reboots.
 WAIT, BARRED_REBOOT = 50, 180
 ASK_INTERVAL = 2
+PROGRAM = "/usr/lib/apelora/apelora-lease"
 
 
 def words(screen: str) -> str:
@@ -235,12 +237,39 @@ def a_flush_and_a_killed_agent_close_no_valve(lab: Lab) -> None:
         equal([valve(host) for host in lab.members], ["open"] * 3, "the valves")
 
 
-def a_reinstall_of_the_package_closes_no_valve(lab: Lab) -> None:
+def a_reinstalled_package_comes_into_use_and_closes_no_valve(lab: Lab) -> None:
     site = Site.whole(lab)
     with site.unharmed(site.servers):
         for host in lab.members:
             host.type("apt-get install -y --reinstall ./apelora_*.deb", {})
+        for host in lab.members:
+            wait(lambda host=host: programs_in_use(host) == {PROGRAM}, f"{host.name} runs the new program")
         site.all_are_armed()
+
+
+def a_server_that_was_cut_off_is_reinstalled_and_cut_off_again(lab: Lab) -> None:
+    site = Site.whole(lab)
+    dead = site.following()
+    peer, through = (server.host for server in site.others(dead))
+    kill(site, dead)
+    with site.unharmed(site.others(dead)):
+        failed, job = site.reinstall(dead), Job(at_most=4)
+        job.install(failed.host)
+        job.join(failed.host, job.invite(through, failed.host))
+        assert "The network lease is on" in job.type(through, "apelora network-lease enable", YES)
+        site.all_are_armed()
+        peer.run("systemctl restart apelora-lease")
+        site.all_are_armed()
+        with Frames.of(failed.host) as frames:
+            failed.cut()
+            cut_at = time.time()
+            closed_at = has_closed(frames, cut_at)
+            assert site.restarts_elsewhere(failed, cut_at, "cut-off") > closed_at
+            failed.reconnect()
+            wait(lambda: valve(failed.host) == "barred", f"{failed.name} knows that it is barred")
+            frames.none_between(closed_at)
+        failed.kill()
+        site.returns(failed)
 
 
 def a_frozen_agent_is_replaced_before_its_lease_ends(lab: Lab) -> None:
@@ -373,7 +402,8 @@ YEAR = Year(
         "release": [work_start_returns_when_the_valve_is_gone, disable_returns_when_all_valves_are_gone],
         "reboot": [a_clean_reboot_moves_nothing],
         "agents": [a_flush_and_a_killed_agent_close_no_valve, a_frozen_agent_is_replaced_before_its_lease_ends],
-        "package": [a_reinstall_of_the_package_closes_no_valve],
+        "package": [a_reinstalled_package_comes_into_use_and_closes_no_valve],
+        "reinstall": [a_server_that_was_cut_off_is_reinstalled_and_cut_off_again],
         "open-valve": [open_valve_needs_neither_peers_nor_database],
         "bmcs": [
             bmcs_are_added,

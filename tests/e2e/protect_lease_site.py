@@ -4,6 +4,7 @@ import contextlib
 import functools
 import itertools
 import json
+import shutil
 import time
 from collections.abc import Iterator
 from typing import Any
@@ -11,7 +12,7 @@ from typing import Any
 from harness import equal
 from incus_cluster import Instance, lives, ran_once
 from protect_failure import recovery_has_ended
-from protect_lab import PATIENCE, Host, Lab
+from protect_lab import PATIENCE, Host, Lab, call
 from protect_power import Server
 from protect_setup import knows_it_runs, leader, verdict, wait
 from protect_switch import Storage
@@ -45,6 +46,12 @@ def has_valve(host: Host) -> bool:
 
 def agent_pid(host: Host) -> int:
     return int(host.run(f"systemctl show --value --property=MainPID {AGENT}"))
+
+
+def programs_in_use(host: Host) -> set[str]:
+    """The files that the agent and the valve's process run."""
+    pids = "$(systemctl show --value --property=MainPID apelora-lease apelora-valve)"
+    return set(host.attempt(f"for pid in {pids}; do readlink /proc/$pid/exe || echo none; done").stdout.splitlines())
 
 
 def kill_agent_for_good(host: Host) -> None:
@@ -144,17 +151,39 @@ class Site:
         return first_write
 
     def returns(self, server: Server) -> None:
-        """Boots a server whose container has moved. That must never have had two writers, and is replaced."""
-        cluster = self.lab.cluster
+        """Boots a server whose container has moved."""
         server.reconnect()
         server.boot()
         self.incus_is_whole()
+        self.forget_moved_writer(server)
+        self.all_are_armed()
+
+    def reinstall(self, dead: Server) -> Server:
+        """Gives a server whose container has moved a new system disk. It joins Incus again, with its name and address."""
+        lab, host = self.lab, dead.host
+        self.forget_moved_writer(dead)
+        lab.cluster.remove(dead.name)
+        dead.remove()
+        # Unlike a kernel, the lab's network namespace keeps the tables of the boot that has ended.
+        call("ip", "netns", "exec", host.namespace, "chroot", lab.base, "nft", "flush", "ruleset")
+        shutil.rmtree(lab.cluster.folder / dead.name)
+        dead.reconnect()
+        dead.set_cards("up")
+        lab.bmcs.switch_on(dead.name)
+        lab.spares.insert(0, host)
+        new = Server(lab.new_server())
+        # The lab runs Incus outside of the host's processes, where the lease's agent looks for it.
+        host.run("cp /usr/bin/sleep incusd && systemd-run --quiet /root/incusd infinity")
+        self.servers = [*self.others(dead), new]
+        return new
+
+    def forget_moved_writer(self, server: Server) -> None:
+        """Deletes the container that has left the server. It must never have had two writers."""
         moved = self.writers.pop(server.name)
         equal(ran_once(moved.lines()), [])
         equal(moved.where(), [lives(moved.lines())[-1].member], f"the places where {moved} runs")
         moved.stop()
-        cluster.ask("DELETE", f"/1.0/instances/{moved.name}", limit=PATIENCE)
-        self.all_are_armed()
+        self.lab.cluster.ask("DELETE", f"/1.0/instances/{moved.name}", limit=PATIENCE)
 
     def incus_is_whole(self) -> None:
         cluster = self.lab.cluster
