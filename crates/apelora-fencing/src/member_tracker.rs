@@ -47,7 +47,7 @@ pub(crate) struct TrackedMember {
     pub(crate) bar_paused_until: Option<BootTime>,
     /// The newest sign about its valve, and the time that the sign's age refers to.
     pub(crate) valve_sign: Option<(BootTime, ValveSign)>,
-    /// Since when its lease agent has answered no round. It is for display only.
+    /// Since when its lease agent has answered no round.
     pub(crate) agent_silent_since: Option<BootTime>,
     /// The bar that belongs to the member's proof.
     pub(crate) bar: Option<BarOfProof>,

@@ -121,7 +121,7 @@ impl Supervisor {
         self.follow_proofs(now);
     }
 
-    /// Gives all members the time of a late port when most agents answer again after an outage.
+    /// Gives the time of a late port when most agents answer again after an outage, but not to one that had failed before.
     fn note_outage_of_agents(&mut self, began: BootTime, round: Option<&Round>) {
         let has_majority = round.is_some_and(|round| {
             let silent = round.members().filter(|(_, report)| report.is_none()).count();
@@ -129,8 +129,11 @@ impl Supervisor {
         });
         if !has_majority {
             self.agents.silent_since.get_or_insert(began);
-        } else if self.agents.silent_since.take().is_some_and(|since| began.since(since) >= SILENCE) {
-            self.tracker.members.values_mut().for_each(|it| it.late_until = Some(began + LATE_PORT_TIME));
+        } else if let Some(since) = self.agents.silent_since.take().filter(|at| began.since(*at) >= SILENCE) {
+            let members = self.tracker.members.values_mut();
+            let affected =
+                members.filter(|it| it.agent_silent_since.is_none_or(|at| since.since(at) < SILENCE));
+            affected.for_each(|it| it.late_until = Some(began + LATE_PORT_TIME));
         }
     }
 
