@@ -64,9 +64,12 @@ impl Supervisor {
             for sign in row.valve_sign.into_iter().chain(uptime.map(ValveSign::missing)) {
                 self.note_valve_sign(at, member, sign);
             }
-            // Where no renewal is known, an old heartbeat contradicts nothing.
-            if let Some(heartbeat) = listed.heartbeat.filter(|_| self.valve_sign(now, member).is_some()) {
-                self.note_valve_sign(at, member, ValveSign::missing(heartbeat.age + WAIT));
+            // Where no renewal is known, an old heartbeat contradicts nothing. A renewal may be younger by a fifth than its
+            // sign says, which may prevent a proof, but must not end one.
+            let outlives =
+                |age: &Duration| self.valve_sign(now, member).is_some_and(|it| *age < it.time * 4 / 5);
+            if let Some(age) = listed.heartbeat.map(|heartbeat| heartbeat.age + WAIT).filter(outlives) {
+                self.note_valve_sign(at, member, ValveSign::missing(age));
             }
             let Some(sign) = self.valve_sign(now, member) else { continue };
             let before = row.valve_sign.filter(|before| before.is_missing == sign.is_missing);

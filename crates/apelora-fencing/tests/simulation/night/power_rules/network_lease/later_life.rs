@@ -114,3 +114,16 @@ fn a_renewal_from_the_future_is_no_sign() {
         it.is_not_cut_off_and_a_person_is_asked();
     });
 }
+
+#[test]
+fn an_old_proof_outlasts_a_leader_that_has_stored_no_sign() {
+    play_armed(no_bmc, |it| {
+        it.fault(DARK);
+        it.within(RESTARTED_IN, Incident::is_recovered);
+        it.wait(900);
+        it.fault(Fault::NoWorker(1_000));
+        it.forget_signs();
+        it.during(120, |it| it.valid_proof() == Some(ProofKind::CutOff));
+        assert!(it.is_unarmed(apelora_fencing::network_lease::Unarmed::Barred));
+    });
+}
