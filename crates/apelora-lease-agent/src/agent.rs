@@ -35,6 +35,7 @@ struct Edge<'a> {
     conditions: Conditions,
     started_at: Time,
     stopping_since: Option<Time>,
+    holder_seen_at: Time,
     /// Why the process is not locked in memory.
     unlocked: Option<String>,
     /// The latest use of `open` before this process started.
@@ -67,6 +68,7 @@ pub fn run(paths: &Paths, has_systemd: bool) -> Result<()> {
         conditions: Conditions::start(paths, has_systemd)?,
         started_at: clock::now(),
         stopping_since: None,
+        holder_seen_at: clock::now(),
         unlocked: running.unlocked.clone(),
         earlier_opening: opening::kept(paths),
         file_error: None,
@@ -105,6 +107,9 @@ pub fn run(paths: &Paths, has_systemd: bool) -> Result<()> {
 impl Edge<'_> {
     /// Starts the machine if it can, and tells it what has changed on the host.
     fn look(&mut self, machine: &mut Option<Agent>) {
+        if Daemon::Holder.is_running(self.paths) {
+            self.holder_seen_at = clock::now();
+        }
         if machine.is_none() {
             let error = self.note_running_incus().err();
             notice::log_change(&mut self.incus_error, error);
@@ -220,14 +225,25 @@ impl Edge<'_> {
 
     /// Handles a valve that the machine does not know of, and one that nobody keeps.
     fn check_valve(&mut self, agent: &Agent) {
+        let now = clock::now();
         let Some(held) = Held::recorded(self.paths) else { return };
+        // A record that cannot be read counts as closed, but the machine knows the deadline too.
+        let has_time = now + holder::MARGIN < held.deadline
+            || matches!(agent.valve(now + holder::MARGIN), Valve::Open | Valve::Releasing);
         if !agent.stored().is_armed {
             // An attempt to arm has failed halfway.
             let _ = self.paths.set(Flag::Released, true);
             self.host.remove_tables();
-        } else if clock::now() + holder::MARGIN >= held.deadline && !Daemon::Holder.is_running(self.paths) {
+        } else if !has_time && self.is_holder_gone() {
             notice::log_change(&mut self.start_error, holder::end_boot_if_armed(self.paths, UNKEPT).err());
         }
+    }
+
+    /// A lookup that fails resets the host only if it goes on failing.
+    fn is_holder_gone(&self) -> bool {
+        Daemon::Holder.has_ended(self.paths)
+            || (clock::now() >= self.holder_seen_at + holder::MARGIN
+                && !Daemon::Holder.is_running(self.paths))
     }
 
     fn step(&mut self, agent: &mut Agent) {
@@ -274,7 +290,7 @@ impl Edge<'_> {
             return Some(Ok(()));
         }
         self.stopping_since.filter(|since| now >= *since + STOP_PATIENCE).map(|_| {
-            if !Daemon::Holder.is_running(self.paths) {
+            if self.is_holder_gone() {
                 holder::end_boot_if_armed(self.paths, UNKEPT)?;
             }
             Err("The agent ends without a release. Unless it is started again, the valve closes, and Incus waits \

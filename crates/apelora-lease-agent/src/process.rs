@@ -70,17 +70,25 @@ impl Daemon {
     }
 
     /// The lock that the daemon has while it runs. It must not ask this about itself, which would drop the lock.
-    fn lock(self, paths: &Paths) -> Option<Flock> {
-        let file = File::open(paths.run(&format!("{}.lock", self.name()))).ok()?;
-        fcntl_getlk(file, &Flock::from(FlockType::WriteLock)).ok()?
+    fn lock(self, paths: &Paths) -> io::Result<Option<Flock>> {
+        match File::open(paths.run(&format!("{}.lock", self.name()))) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            file => Ok(fcntl_getlk(file?, &Flock::from(FlockType::WriteLock))?),
+        }
     }
 
+    /// Whether it is known to run.
     pub fn is_running(self, paths: &Paths) -> bool {
-        self.lock(paths).is_some()
+        matches!(self.lock(paths), Ok(Some(_)))
+    }
+
+    /// Whether it is known not to run.
+    pub fn has_ended(self, paths: &Paths) -> bool {
+        matches!(self.lock(paths), Ok(None))
     }
 
     pub fn pid(self, paths: &Paths) -> Option<Pid> {
-        self.lock(paths)?.pid
+        self.lock(paths).ok()??.pid
     }
 }
 
@@ -175,6 +183,16 @@ fn is_client_of_incus(command_line: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lock_that_cannot_be_looked_up_says_nothing_about_its_daemon() {
+        let root = tempfile::tempdir().unwrap();
+        let paths = Paths::under(root.path());
+        paths.make_run_directory().unwrap();
+        assert!(Daemon::Holder.has_ended(&paths));
+        std::os::unix::fs::symlink("valve.lock", paths.run("valve.lock")).unwrap();
+        assert!(!Daemon::Holder.has_ended(&paths) && !Daemon::Holder.is_running(&paths));
+    }
 
     #[test]
     fn a_client_that_waits_for_incus_is_not_its_daemon() {
