@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use apelora_lease::agent::{Found, Stored};
-use apelora_lease::{Agent, Phase, Reboot, Roster, Seat, Time, Valve};
+use apelora_lease::{ASK_INTERVAL, Agent, Message, Phase, Reboot, Roster, Seat, Time, Valve};
 use sd_notify::NotifyState;
 
 use crate::conditions::{Conditions, Subject};
@@ -257,7 +257,13 @@ impl Edge<'_> {
             self.host.knows_of_opening = true;
             agent.on_opened_by_hand();
         }
-        for received in self.host.sockets.as_ref().map(Sockets::receive).unwrap_or_default() {
+        // Each request may wait for the disk. Those that are left over are repeated.
+        let (mut batch, until) = (
+            self.host.sockets.as_ref().map(Sockets::receive).unwrap_or_default(),
+            clock::now() + ASK_INTERVAL,
+        );
+        batch.sort_by_key(|received| !matches!(received.message, Message::Answer(_)));
+        for received in batch.into_iter().take_while(|_| clock::now() < until) {
             let reply = agent.on_message(clock::now(), received.from, &received.message, &mut self.host);
             if let Some((reply, sockets)) = reply.zip(self.host.sockets.as_ref()) {
                 sockets.reply(&received, &reply);
