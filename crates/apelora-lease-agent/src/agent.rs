@@ -38,8 +38,10 @@ struct Edge<'a> {
     holder_seen_at: Time,
     /// Why the process is not locked in memory.
     unlocked: Option<String>,
-    /// The latest use of `open` before this process started.
-    earlier_opening: Option<u32>,
+    /// The latest use of `open`, unless this boot has a note of one.
+    latest_opening: Option<u32>,
+    /// The number for a use of `open` that has left none.
+    own_opening: u32,
     /// What the journal was last told about each topic.
     file_error: Option<String>,
     incus_error: Option<String>,
@@ -70,7 +72,8 @@ pub fn run(paths: &Paths, has_systemd: bool) -> Result<()> {
         stopping_since: None,
         holder_seen_at: clock::now(),
         unlocked: running.unlocked.clone(),
-        earlier_opening: opening::kept(paths),
+        latest_opening: opening::kept(paths),
+        own_opening: opening::draw(),
         file_error: None,
         incus_error: None,
         start_error: None,
@@ -250,7 +253,11 @@ impl Edge<'_> {
         if let Some(since) = self.stopping_since {
             agent.stop(since);
         }
-        if let Some(opening) = opening::of_this_boot(self.paths).or(self.earlier_opening) {
+        // An older program leaves only the flag, and so does one that finds /run full.
+        if self.paths.is_set(Flag::OpenedByHand) {
+            self.latest_opening = Some(self.own_opening);
+        }
+        if let Some(opening) = opening::of_this_boot(self.paths).or(self.latest_opening) {
             agent.on_opening(opening, &mut self.host);
         }
         if !self.host.knows_of_opening && self.paths.is_set(Flag::OpenedByHand) {

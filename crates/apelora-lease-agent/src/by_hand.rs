@@ -87,7 +87,8 @@ pub fn open(paths: &Paths) -> Result<String> {
             .to_owned());
     }
     paths.make_run_directory()?;
-    let noted = (!paths.was_never_switched_on()).then(|| opening::note(paths));
+    let opening = opening::draw();
+    let noted = (!paths.was_never_switched_on()).then(|| opening::note(paths, opening));
     let is_override = Held::recorded(paths).is_some() || gate::may_be_armed(paths);
     if is_override {
         paths.set(Flag::OpenedByHand, true)?;
@@ -104,13 +105,12 @@ pub fn open(paths: &Paths) -> Result<String> {
             .map(|why| format!("NOT CHECKED whether this boot is barred: {}.", why.trim_end_matches('.'))),
     );
     // The valve is open before this waits for the disk.
-    lines.extend(noted.map(|noted| match noted.and_then(|opening| opening::keep(paths, opening)) {
-        Ok(()) => OPEN_THE_OTHERS.to_owned(),
-        Err(why) => format!(
-            "WARNING: {why}. Unless its agent runs now, this host may later help to count an opened member as off. \
-             {OPEN_THE_OTHERS}"
-        ),
-    }));
+    if let Some(noted) = noted {
+        lines.extend(opening::keep(paths, opening).and(noted).err().map(|why| {
+            format!("WARNING: {why}. Mend that and repeat this, or this host may later help to count an opened member as off.")
+        }));
+        lines.push(OPEN_THE_OTHERS.to_owned());
+    }
     Ok(lines.join("\n"))
 }
 

@@ -4,7 +4,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use crate::paths::{self, Paths};
-use crate::{Result, rules, state};
+use crate::{Result, clock, state};
 
 const NAME: &str = "opening";
 
@@ -12,11 +12,15 @@ fn on_disk(paths: &Paths) -> PathBuf {
     paths.state().with_file_name(NAME)
 }
 
-/// Notes a new opening for this boot.
-pub fn note(paths: &Paths) -> Result<u32> {
-    let (opening, path) = (rules::secret()?, paths.run(NAME));
+/// Returns the number of a new opening. It only has to differ from the one before.
+pub fn draw() -> u32 {
+    clock::now().subsec_nanos()
+}
+
+/// Notes an opening for this boot.
+pub fn note(paths: &Paths, opening: u32) -> Result<()> {
+    let path = paths.run(NAME);
     paths::replace(&path, opening.to_string().as_bytes())
-        .map(|()| opening)
         .map_err(|error| format!("{} cannot be written ({error})", path.display()))
 }
 
