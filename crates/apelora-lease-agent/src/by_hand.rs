@@ -4,8 +4,10 @@ use std::io;
 use std::time::Duration;
 
 use apelora_lease::agent::Stored;
+use apelora_lease::message::Record;
+use apelora_lease::roster::Member;
 use apelora_lease::wire::LEADER;
-use apelora_lease::{Message, Phase};
+use apelora_lease::{Message, Phase, Roster, Seat};
 
 use crate::control::{self, Held};
 use crate::notice::{self, Topic};
@@ -13,7 +15,7 @@ use crate::paths::{Flag, Paths};
 use crate::process::Daemon;
 use crate::sockets::Sockets;
 use crate::state::{self, State};
-use crate::{Result, agent, clock, gate, opening, process, rules};
+use crate::{Result, agent, clock, gate, opening, process, roster_file, rules};
 
 const NEVER_ON: &str = "The network lease was never switched on for this host.";
 const OPENED: &str = "The valve is open, and Incus may start. IF THIS MEMBER'S INSTANCES WERE RESTARTED ELSEWHERE, they \
@@ -44,18 +46,35 @@ fn may_be_this_boot(stored: &Stored) -> bool {
     clock::boot_id().ok().is_none_or(|id| id == stored.kernel)
 }
 
-/// Whether a peer has barred this boot, which the agent does not learn while it is dead or deaf.
+/// Whether a peer has barred this boot, which the agent does not learn while it is dead or deaf, or has lost its state.
 ///
 /// The error says why that is not known.
-fn is_barred_by_a_peer(stored: &Stored) -> Result<bool> {
-    let Some(seat) = stored.seat.filter(|_| stored.is_armed && may_be_this_boot(stored)) else {
-        return Ok(false);
-    };
-    let sockets = Sockets::bind(&stored.roster, seat, 0)
+fn is_barred_by_a_peer(paths: &Paths, state: &State) -> Result<bool> {
+    const LOST: &str = "this host's state is lost or cannot be read";
+    match state {
+        State::Valid(stored) if stored.is_enrolled => {
+            match stored.seat.filter(|_| stored.is_armed && may_be_this_boot(stored)) {
+                Some(seat) => ask_peers(&stored.roster, seat, |record| record.bar >= stored.boot),
+                None => Ok(false),
+            }
+        }
+        // A boot that has a valve is the newest that the peers know.
+        _ if Held::recorded(paths).is_some() => {
+            let roster = roster_file::read(paths)?.ok_or(LOST)?;
+            let seat = roster_file::seat(&roster, &roster_file::own_addresses()?)?.ok_or(LOST)?;
+            ask_peers(&roster, seat, Record::is_barred)
+        }
+        _ => Err(LOST.to_owned()),
+    }
+}
+
+/// Whether some peer's record about `seat` `shows_bar`. Fails if none does, and one is silent.
+fn ask_peers(roster: &Roster, seat: Seat, shows_bar: impl Fn(&Record) -> bool) -> Result<bool> {
+    let sockets = Sockets::bind(roster, seat, 0)
         .map_err(|error| format!("no other member could be asked ({error})"))?
         .speaking_as(LEADER);
     let (nonce, end) = (u64::from(rules::secret()?), clock::now() + ANSWER_TIME);
-    let mut silent: Vec<_> = stored.roster.seats().filter(|(peer, _)| *peer != seat).collect();
+    let mut silent: Vec<_> = roster.seats().filter(|(peer, _)| *peer != seat).collect();
     while !silent.is_empty() && clock::now() < end {
         silent.iter().for_each(|(peer, _)| sockets.send(*peer, &Message::Check(nonce, None)));
         process::wait_for(sockets.sources(), ASK_INTERVAL);
@@ -63,7 +82,7 @@ fn is_barred_by_a_peer(stored: &Stored) -> Result<bool> {
             if let Message::Report(answered, report) = received.message
                 && answered == nonce
             {
-                if report.peers.get(usize::from(seat)).is_some_and(|record| record.bar >= stored.boot) {
+                if report.peers.get(usize::from(seat)).is_some_and(&shows_bar) {
                     return Ok(true);
                 }
                 silent.retain(|(peer, _)| *peer != received.from);
@@ -77,10 +96,7 @@ fn is_barred_by_a_peer(stored: &Stored) -> Result<bool> {
 /// Removes the valve and lets Incus start.
 pub fn open(paths: &Paths) -> Result<String> {
     let state = read_state(paths)?;
-    let by_peer = match &state {
-        State::Valid(stored) if stored.is_enrolled => is_barred_by_a_peer(stored),
-        _ => Err("this host's state is lost or cannot be read".to_owned()),
-    };
+    let by_peer = is_barred_by_a_peer(paths, &state);
     if is_barred(paths, &state) || by_peer == Ok(true) {
         return Err("This member's boot is barred, so its instances may run elsewhere. Its valve stays closed. Restart \
                     the host with `reboot -f -n`, which does not wait for the storage."
@@ -104,6 +120,11 @@ pub fn open(paths: &Paths) -> Result<String> {
         unchecked
             .map(|why| format!("NOT CHECKED whether this boot is barred: {}.", why.trim_end_matches('.'))),
     );
+    if let Ok(State::Valid(stored)) = state::read(&paths.state()) {
+        lines.extend(stored.barred_peers().map(|(_, Member { name, .. })| {
+            format!("This member has barred {name}. Unless that has rebooted since, DO NOT OPEN {name}: reboot it.")
+        }));
+    }
     // The valve is open before this waits for the disk.
     if let Some(noted) = noted {
         lines.extend(opening::keep(paths, opening).and(noted).err().map(|why| {

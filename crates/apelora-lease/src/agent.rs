@@ -10,7 +10,7 @@ mod promises;
 use serde::{Deserialize, Serialize};
 
 use crate::message::{Answer, Ask, MAX_HINDRANCE, Order, Quote, Reboot};
-use crate::roster::peers_for_proof;
+use crate::roster::{Member, peers_for_proof};
 use crate::wire::LEADER;
 use crate::{
     ASK_INTERVAL, FAREWELL, Message, Phase, QUOTE_VALID, Report, Roster, SILENCE, Seat, Time, Valve,
@@ -419,6 +419,12 @@ impl Agent {
 }
 
 impl Stored {
+    /// The peers whose newest known boot this member has barred.
+    pub fn barred_peers(&self) -> impl Iterator<Item = (Seat, &Member)> {
+        let seats = self.roster.seats().zip(&self.peers);
+        seats.filter(|(_, granted)| granted.bar >= granted.boot.max(1)).map(|(seat, _)| seat)
+    }
+
     /// The state of a released member that takes `roster`.
     fn new(roster: &Roster, seat: Option<Seat>, kernel: String, boot: u64) -> Self {
         Self {

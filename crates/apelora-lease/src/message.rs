@@ -193,6 +193,11 @@ impl Record {
         Duration::from_millis(self.promised_ms)
     }
 
+    /// Whether the newest boot that it knows is barred.
+    pub const fn is_barred(&self) -> bool {
+        self.bar > 0 && self.bar >= self.boot
+    }
+
     /// Puts `reboot` into an agent's record of its own seat. Older leaders would refuse a report with a new field.
     pub(crate) fn tell_reboot(&mut self, reboot: Reboot) {
         self.bar = 1;

@@ -207,6 +207,16 @@ impl Round {
             && peers().filter(stays).count() < peers_for_lease(self.reports.len())
     }
 
+    /// The peers that have barred the member's newest boot. They need not be a majority.
+    pub fn barred_by(&self, member: &str) -> impl Iterator<Item = &str> {
+        let (seat, boot) = (self.seat(member), self.newest_boot(member));
+        let has_barred = move |from: usize, report: &Report| {
+            seat.is_some_and(|seat| seat != from && report.peers[seat].bar >= boot.max(1))
+        };
+        let peers = self.members().enumerate();
+        peers.filter_map(move |(from, (peer, report))| has_barred(from, report?).then_some(peer))
+    }
+
     /// The peers that do not answer the member's agent.
     pub fn unheard_by(&self, member: &str) -> impl Iterator<Item = &str> {
         let records = self.report(member).into_iter().flat_map(|report| &report.peers);

@@ -29,11 +29,13 @@ use crate::table::hanging_indent;
 /// The program of the lease's agent, below `/`.
 const PROGRAM: &str = "usr/lib/apelora/apelora-lease";
 /// What keeps a person who opens valves from causing a second copy. The random nights play exactly these steps.
-const OPENING_STEPS: [&str; 3] = [
-    "Run this on one member right after the other, before you mend anything. Begin with those that still send.",
-    "If an instance of a member was moved or runs elsewhere, or this command refuses, reboot that member with `reboot -f \
-     -n` instead.",
-    "Run this at once on each member that boots, until `apelora network-lease show` calls none opened by hand.",
+const OPENING_STEPS: [&str; 4] = [
+    "Run `apelora network-lease show` on each member, and note those that it calls barred. If most members are off or have \
+     no agent, note all.",
+    "Run this command on one member right after the other, before you mend anything. Begin with those that still send.",
+    "Reboot a member with `reboot -f -n` instead if you have noted it, if this command names it or refuses, or if one of \
+     its instances was moved.",
+    "Run this command at once on each member that boots, until `show` calls none opened by hand.",
 ];
 /// How long the agents may take to report.
 const ANSWER_TIME: Duration = Duration::from_secs(2);

@@ -26,6 +26,7 @@ struct Row<'a> {
     is_protected: bool,
     hindrance: Option<&'a str>,
     unheard: Vec<&'a str>,
+    barred_by: Vec<&'a str>,
 }
 
 /// Names the state of a valve as the leader reports it.
@@ -88,12 +89,14 @@ fn rows<'a>(roster: &'a Roster, round: &'a Round) -> Vec<Row<'a>> {
         is_protected: round.is_protected(name),
         hindrance: round.report(name).and_then(|report| report.hindrance.as_deref()),
         unheard: round.unheard_by(name).collect(),
+        barred_by: round.barred_by(name).collect(),
     };
     roster.members.iter().map(row).collect()
 }
 
 fn notes(row: &Row<'_>) -> Option<String> {
     let notes = [
+        (!row.barred_by.is_empty()).then(|| format!("barred by {}", joined(&row.barred_by))),
         row.valve.is_none().then(|| {
             "unless it is off, look at its firewall and `systemctl status apelora-lease`".to_owned()
         }),

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use apelora_lease::message::Record;
 use apelora_lease::{Orders, Valve};
 
 use super::NetworkLease;
-use super::roster_change::{is_in_recovery, seat_of};
+use super::roster_change::{is_in_recovery, seat_of, server_at};
 use crate::night::script::{Fault, ScriptEvent};
 use crate::night::workers::{Action, Night};
 
@@ -19,7 +20,15 @@ const STEP: Range<u64> = 2_000..10_000;
 /// A person who follows the warning of `open-valve` to the letter.
 #[derive(Debug, Default)]
 pub(super) struct Opening {
-    /// The servers that the person has dealt with, each with the start of its boot.
+    /// The servers at which the person has run `show`.
+    looked_at: BTreeSet<usize>,
+    /// How many agents have answered there.
+    answers: usize,
+    /// Whether that first step is done.
+    has_looked: bool,
+    /// The servers to reboot instead of opening them, each with the start of its boot.
+    noted: BTreeSet<(usize, u64)>,
+    /// The servers that the person has opened or rebooted, in the same way.
     visited: BTreeSet<(usize, u64)>,
     next_at: u64,
 }
@@ -31,10 +40,11 @@ impl Night {
         !is_in_recovery(self) && !own.any(|guest| guest.is_wanted && guest.settings.shared_storage)
     }
 
-    /// Whether a person can see that an instance of server `n` was moved: it runs elsewhere, or the cluster says so.
+    /// Whether a person can see that an instance has left server `n`: it runs on its new server, or the cluster says so.
     fn shows_moved_instance(&self, n: usize) -> bool {
-        let mut own = self.guests.all.iter().filter(|guest| guest.runs_on.contains(&n));
-        own.any(|guest| guest.runs_on.len() > 1 || (guest.location != n && self.site.is_readable(self.now)))
+        let mut moved =
+            self.guests.all.iter().filter(|guest| guest.runs_on.contains(&n) && guest.location != n);
+        moved.any(|guest| guest.runs_on.len() > 1 || self.site.is_readable(self.now))
     }
 }
 
@@ -68,20 +78,50 @@ impl NetworkLease {
         let round = is_connected.then(|| self.ask(night, None, &stored.roster, &Orders::default()));
         let mut reports =
             round.iter().flat_map(apelora_lease::Round::members).filter_map(|(_, report)| report);
-        stored.is_barred || reports.any(|report| report.peers[usize::from(seat)].bar >= stored.boot)
+        let has_valve = self.machines[n].host.valve.is_some();
+        let shows_bar = |record: Record| {
+            if stored.is_enrolled { record.bar >= stored.boot } else { has_valve && record.is_barred() }
+        };
+        stored.is_barred || reports.any(|report| shows_bar(report.peers[usize::from(seat)]))
+    }
+
+    /// Notes the peers that server `n` has barred, as `show` and `open-valve` name them there.
+    fn note_bars(&self, n: usize, opening: &mut Opening) {
+        let Some(stored) = &self.machines[n].host.disk else { return };
+        let barred = stored.barred_peers().map(|(seat, _)| server_at(&stored.roster, seat));
+        opening.noted.extend(barred.map(|peer| (peer, self.machines[peer].on_at)));
     }
 
     /// Takes the person's next step. The warning says:
     ///
-    /// 1. Open every member that has power, one right after the other. Begin with those that still send.
-    /// 2. If an instance of a member has moved, or the command refuses, reboot that member instead.
-    /// 3. Open each member that boots, until none is shown as opened by hand.
+    /// 1. Note the members that `show` calls barred on any member, or all if most are off or have no agent.
+    /// 2. Open every member that has power, one right after the other. Begin with those that still send.
+    /// 3. Reboot a member instead if it was noted or named, if the command refuses, or if an instance of it has moved.
+    /// 4. Open each member that boots, until none is shown as opened by hand.
     pub(super) fn carry_opening_on(&mut self, night: &mut Night) {
         let now = night.now;
         let Some(mut opening) = self.opening.take_if(|opening| now >= opening.next_at) else { return };
         let is_up = |n: &usize| {
             Self::has_kernel(night, *n) && self.machines[*n].on_at == night.site.servers[*n].on_at
         };
+        if !opening.has_looked {
+            let mut all = 0..self.machines.len();
+            match all.find(|n| is_up(n) && opening.looked_at.insert(*n)) {
+                Some(n) if self.machines[n].agent.is_some() => {
+                    self.note_bars(n, &mut opening);
+                    opening.answers += 1;
+                }
+                Some(_) => {}
+                None if 2 * opening.answers < self.machines.len() => {
+                    opening.noted.extend(self.machines.iter().map(|machine| machine.on_at).enumerate());
+                    opening.has_looked = true;
+                }
+                None => opening.has_looked = true,
+            }
+            opening.next_at = now + self.rng.range(STEP);
+            self.opening = Some(opening);
+            return;
+        }
         let unvisited = (0..self.machines.len())
             .filter(is_up)
             .filter(|n| !opening.visited.contains(&(*n, self.machines[*n].on_at)));
@@ -100,10 +140,14 @@ impl NetworkLease {
                 opening.visited.insert((n, self.machines[n].on_at));
                 opening.next_at = now + self.rng.range(STEP);
                 let was_silent = is_silent(&n);
-                if night.shows_moved_instance(n) || !self.open_valve(night, n) {
+                let is_noted = opening.noted.contains(&(n, self.machines[n].on_at));
+                if is_noted || night.shows_moved_instance(n) || !self.open_valve(night, n) {
                     night.schedule(now, Action::Script(ScriptEvent::Boot(n)));
-                } else if was_silent {
-                    night.invariants.count("a person opened a closed valve as advised");
+                } else {
+                    self.note_bars(n, &mut opening);
+                    if was_silent {
+                        night.invariants.count("a person opened a closed valve as advised");
+                    }
                 }
             }
             None if (0..self.machines.len()).any(is_opened) => {}
