@@ -178,7 +178,7 @@ pub fn show(paths: &Paths) -> Result<String> {
         None => "This host takes no part in the network lease.".to_owned(),
     }];
     if state == State::Damaged || stored.is_some_and(|stored| !stored.is_enrolled) {
-        lines.push("The agent has lost its state. Run `apelora network-lease enable` again.".to_owned());
+        lines.push(notice::LOST_STATE.to_owned());
     }
     if Daemon::Agent.is_running(paths) {
         lines.extend(notice::posted(paths, Topic::Reboot));

@@ -23,7 +23,14 @@ pub fn wait(paths: &Paths) -> Result<()> {
     let mut tell_at = Some(clock::now() + QUIET);
     while !paths.is_set(Flag::IncusMayRun) && may_be_armed(paths) {
         if tell_at.take_if(|at| clock::now() >= *at).is_some() {
-            notice::post(paths, Topic::Gate, &format!("{} {}", notice::HOLDS_INCUS, notice::WAY_OUT));
+            let cause = match state::read(&paths.state()) {
+                Ok(State::Valid(stored)) if stored.is_enrolled => notice::HOLDS_INCUS.to_owned(),
+                _ => format!(
+                    "Incus waits on this member, because its instances may run elsewhere. {}",
+                    notice::LOST_STATE
+                ),
+            };
+            notice::post(paths, Topic::Gate, &format!("{cause} {}", notice::WAY_OUT));
         }
         thread::sleep(Duration::from_millis(250));
     }

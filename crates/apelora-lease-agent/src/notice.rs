@@ -19,6 +19,7 @@ pub const CLOSED: &str = "This member's valve is closed: its network lease has e
     send anything. It opens by itself when the agents of other members answer this one's.";
 pub const BARRED: &str = "This member's valve is closed for the rest of this boot: the other members have barred it, \
     and may run its instances.";
+pub const LOST_STATE: &str = "The agent has lost its state. Run `apelora network-lease enable` again.";
 pub const HOLDS_INCUS: &str = "Incus waits on this member: it was armed before this boot, so its instances may run \
     elsewhere. Incus starts when the agents of other members answer this one's.";
 
@@ -90,7 +91,7 @@ pub fn posted(paths: &Paths, topic: Topic) -> Option<String> {
 pub fn reboot(reboot: Reboot, wall: Duration) -> String {
     let Reboot::Within(left) = reboot else {
         return "This host does not restart by itself while it is locked, or Apelora is in a dry run. It does when that \
-                ends, without a shutdown. To restart it now, run `reboot -f -n`."
+                ends, without a shutdown. To restart it now, or if it has not done so by then, run `reboot -f -n`."
             .to_owned();
     };
     let at = (wall + left).as_secs() % 86_400;

@@ -175,7 +175,10 @@ fn roster_change(facts: &Facts<'_>) -> Option<Draft> {
 
 fn outdated_roster(facts: &Facts<'_>) -> Option<Draft> {
     let is_meant = |server: &&Server<'_>| {
-        server.runs() && matches!(server.unarmed(), Some(Unarmed::NotInRoster | Unarmed::RosterOutdated))
+        // Its Incus may be waiting for that command.
+        server.valve() == Some(Valve::NotEnrolled)
+            || (server.runs()
+                && matches!(server.unarmed(), Some(Unarmed::NotInRoster | Unarmed::RosterOutdated)))
     };
     let names: Names = facts.members().filter(is_meant).map(|server| server.name).collect();
     (!names.is_empty()).then(|| {
