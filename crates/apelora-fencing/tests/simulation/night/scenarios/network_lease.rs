@@ -10,6 +10,8 @@ use crate::night::{NEVER, perform};
 
 /// How long systemd takes to start an agent again, in milliseconds.
 const RESTART: u64 = 1_000;
+/// How long after Incus a reinstalled server gets Apelora.
+const JOIN: u64 = 20_000;
 
 impl Stage {
     fn play_event(&mut self, event: ScriptEvent) -> Result<(), String> {
@@ -28,7 +30,7 @@ impl Stage {
                 return Err("its instances have to leave it first".to_owned());
             }
             MemberEvent::Reinstall { with_apelora } => {
-                lease(LeaseFault::Reinstalled(if with_apelora { 0 } else { NEVER }))
+                lease(LeaseFault::Reinstalled(if with_apelora { JOIN } else { NEVER }))
             }
             MemberEvent::OpenValve => lease(LeaseFault::OpenedByHand),
             MemberEvent::Lock => ScriptEvent::Fault(Fault::Lock(NEVER), n),
