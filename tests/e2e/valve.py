@@ -7,6 +7,7 @@ APELORA_TEST_NFT_SYSTEM names the folder of a Debian system whose nft is used in
 import contextlib
 import itertools
 import random
+import signal
 import socket
 import subprocess
 import sys
@@ -259,6 +260,9 @@ def a_killed_holder_of_a_closed_valve_reboots_the_host_at_once() -> None:
         closes(site, site.cut())
         site.s1.signal("STOP", "agent")
         site.s1.spawn(f"kill -KILL {site.s1.pid('valve')}")
+        until(lambda: "restarts at once" in site.s1.text("dev/console"), 10, "the console tells of the reboot")
+        # nsenter has stopped with its child, and the host cannot end before it goes on.
+        site.s1.agent.send_signal(signal.SIGCONT)
         until(site.s1.has_rebooted, 10, "the host reboots")
 
 
@@ -583,10 +587,24 @@ def members_that_were_opened_by_hand_bar_no_late_one_even_after_a_reboot_without
         for peer in (s2, s3):
             peer.order(bar=(0, 1))
         site.heal()
-        s1.becomes("released")
+        s1.becomes("open")
         flows(site)
         assert "barred" not in s1.text("log")
 
+
+
+@scenario
+def a_barred_member_is_named_by_its_peers_and_stays_closed_without_its_state() -> None:
+    with armed(is_everyone=True) as site:
+        s1, s2, s3 = site.members
+        time.sleep(3)
+        s1.signal("KILL", "agent")
+        for peer in (s2, s3):
+            peer.order(bar=(0, 1))
+        s1.sh(f"rm {s1.state}/state")
+        refused = s1.run("open")
+        assert refused.returncode == 1 and "is barred" in refused.stderr and s1.tables(), refused
+        assert "DO NOT OPEN s1" in s2.run("open").stdout
 
 
 @scenario
@@ -630,7 +648,7 @@ def an_armed_member_is_released_when_its_way_becomes_a_tunnel_and_when_tc_redire
         "the tunnel vx0": ("ip link add vx0 master br0 up type vxlan id 1 dstport 4789", "ip link del vx0"),
         "tc redirect": (
             """tc qdisc add dev veth0000000b clsact
-            tc filter add dev veth0000000b ingress u32 match u8 0 255 action mirred egress redirect dev eth1""",
+            tc filter add dev veth0000000b ingress u32 match u32 1 1 action mirred egress redirect dev eth1""",
             "tc qdisc del dev veth0000000b clsact",
         ),
         "tc filter with BPF": (

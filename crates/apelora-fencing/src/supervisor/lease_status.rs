@@ -7,7 +7,7 @@ use apelora_lease::{Phase, Reboot, Report, Round, Valve};
 
 use crate::network_lease::{NetworkLeaseStatus, Unarmed};
 use crate::supervisor::Supervisor;
-use crate::time::format_duration;
+use crate::time::format_downtime;
 use crate::{BootTime, MemberName, OpenEnum};
 
 /// How long a silent agent needs nobody. By then, the cluster lists a failed server as Offline, and systemd has replaced
@@ -37,7 +37,7 @@ impl Supervisor {
             (None, ..) => "it is armed".to_owned(),
             (.., Some(reboot)) => {
                 let when = match (reboot, self.wish(now, member)) {
-                    (Reboot::Within(left), _) => format!("within {}", format_duration(left)),
+                    (Reboot::Within(left), _) => format!("within {}", format_downtime(left.as_secs())),
                     (Reboot::Postponed, Some(Err(Unarmed::DryRun))) => "when the dry run ends".to_owned(),
                     (Reboot::Postponed, Some(Err(_))) => "when its lock ends".to_owned(),
                     (Reboot::Postponed, _) => "in a moment".to_owned(),
