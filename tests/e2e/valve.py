@@ -594,6 +594,17 @@ def members_that_were_opened_by_hand_bar_no_late_one_even_after_a_reboot_without
 
 
 @scenario
+def an_opening_that_leaves_only_its_flag_makes_the_promises_endless() -> None:
+    with armed(is_everyone=True) as site:
+        s2, state = site.s2, "var/lib/apelora-lease/state"
+        site.s1.signal("KILL", "agent")
+        s2.sh(f"touch {s2.root}/run/apelora-lease/opened-by-hand")
+        until(lambda: '"opening"' in s2.text(state), 10, "the agent stores the opening")
+        s2.order(bar=(0, 1))
+        assert '"bar":1' not in s2.text(state)
+
+
+@scenario
 def a_barred_member_is_named_by_its_peers_and_stays_closed_without_its_state() -> None:
     with armed(is_everyone=True) as site:
         s1, s2, s3 = site.members

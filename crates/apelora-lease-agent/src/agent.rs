@@ -40,8 +40,6 @@ struct Edge<'a> {
     unlocked: Option<String>,
     /// The latest use of `open`, unless this boot has a note of one.
     latest_opening: Option<u32>,
-    /// The number for a use of `open` that has left none.
-    own_opening: u32,
     /// What the journal was last told about each topic.
     file_error: Option<String>,
     incus_error: Option<String>,
@@ -73,7 +71,6 @@ pub fn run(paths: &Paths, has_systemd: bool) -> Result<()> {
         holder_seen_at: clock::now(),
         unlocked: running.unlocked.clone(),
         latest_opening: opening::kept(paths),
-        own_opening: opening::draw(),
         file_error: None,
         incus_error: None,
         start_error: None,
@@ -185,16 +182,21 @@ impl Edge<'_> {
             // A holder that is left alone would remove the valve.
             self.paths.set(Flag::Released, false)?;
         }
-        self.host.knows_of_opening = self.paths.read(Flag::OpenedByHand)?;
+        let is_opened_by_hand = self.paths.read(Flag::OpenedByHand)?;
+        self.host.knows_of_opening = is_opened_by_hand;
         let found = Found {
             stored,
             kernel,
-            valve: Held::recorded(self.paths).map(|it| it.deadline).filter(|_| !self.host.knows_of_opening),
+            valve: Held::recorded(self.paths).map(|it| it.deadline).filter(|_| !is_opened_by_hand),
             may_incus_run: self.paths.read(Flag::IncusMayRun)?,
-            is_opened_by_hand: self.host.knows_of_opening,
+            is_opened_by_hand,
         };
-        Agent::start(clock::now(), found, offered, &mut self.host)
-            .ok_or_else(|| "The agent takes no part until it can write its state.".to_owned())
+        let mut agent = Agent::start(clock::now(), found, offered, &mut self.host)
+            .ok_or("The agent takes no part until it can write its state.")?;
+        if is_opened_by_hand {
+            self.mark_opening(&mut agent);
+        }
+        Ok(agent)
     }
 
     fn set_hindrance(&mut self, agent: &mut Agent) {
@@ -253,22 +255,17 @@ impl Edge<'_> {
         if let Some(since) = self.stopping_since {
             agent.stop(since);
         }
-        // An older program leaves only the flag, and so does one that finds /run full.
-        if self.paths.is_set(Flag::OpenedByHand) {
-            self.latest_opening = Some(self.own_opening);
-        }
         if let Some(opening) = opening::of_this_boot(self.paths).or(self.latest_opening) {
             agent.on_opening(opening, &mut self.host);
         }
         if !self.host.knows_of_opening && self.paths.is_set(Flag::OpenedByHand) {
             self.host.knows_of_opening = true;
             agent.on_opened_by_hand();
+            self.mark_opening(agent);
         }
-        // Each request may wait for the disk. Those that are left over are repeated.
-        let (mut batch, until) = (
-            self.host.sockets.as_ref().map(Sockets::receive).unwrap_or_default(),
-            clock::now() + ASK_INTERVAL,
-        );
+        let mut batch = self.host.sockets.as_ref().map(Sockets::receive).unwrap_or_default();
+        // Each request may wait for the disk, and one that is left over is repeated. So the answers come first.
+        let until = clock::now() + ASK_INTERVAL;
         batch.sort_by_key(|received| !matches!(received.message, Message::Answer(_)));
         for received in batch.into_iter().take_while(|_| clock::now() < until) {
             let reply = agent.on_message(clock::now(), received.from, &received.message, &mut self.host);
@@ -279,6 +276,11 @@ impl Edge<'_> {
         agent.tick(clock::now(), &mut self.host);
         self.tell_reboot(agent);
         notice::log_change(&mut self.valve, Some(sentence(agent.valve(clock::now())).to_owned()));
+    }
+
+    /// Handles the flag of an opening. An older program leaves no note beside it, nor does one that finds /run full.
+    fn mark_opening(&mut self, agent: &mut Agent) {
+        agent.on_opening(*self.latest_opening.insert(opening::draw()), &mut self.host);
     }
 
     fn tell_reboot(&mut self, agent: &Agent) {
