@@ -30,11 +30,12 @@ mod tables;
 mod ways;
 
 use std::io::Write as _;
-use std::net::IpAddr;
 use std::path::Path;
 use std::process::ExitCode;
 
+pub use netlink::Address;
 use paths::Paths;
+pub use ways::usable_addresses;
 
 /// An error is a sentence for the administrator.
 type Result<T, E = String> = std::result::Result<T, E>;
@@ -57,22 +58,6 @@ Commands for the units:
   wait         Wait until Incus may start
 
 --root DIR is put before the paths of all files. The valve and a restart still act on this host.";
-
-/// This host's lasting addresses that the lease could use, each with the index of its device and its prefix.
-///
-/// The list is empty if they cannot be read.
-pub fn usable_addresses() -> Vec<(u32, IpAddr, u8)> {
-    let (links, addresses) = (netlink::links().unwrap_or_default(), netlink::addresses().unwrap_or_default());
-    let is_usable = |address: &&netlink::Address| {
-        let is_local = matches!(address.ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
-        links.iter().find(|link| link.index == address.device).is_some_and(|link| {
-            devices::role(link) != devices::Role::Inward
-                && ways::tunnel_under(link, &links).is_none()
-                && !(is_local || address.is_secondary || devices::may_float(address, link, &addresses, &[]))
-        })
-    };
-    addresses.iter().filter(is_usable).map(|it| (it.device, it.ip, it.prefix)).collect()
-}
 
 /// Parses the command line and runs the command.
 pub fn run() -> ExitCode {

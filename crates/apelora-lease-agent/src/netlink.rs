@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
-use apelora_lease::roster::common_bits;
+use apelora_lease::roster::is_in_network;
 use rustix::io::{Errno, retry_on_intr};
 use rustix::net::netlink::{NETFILTER, SocketAddrNetlink, XFRM};
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
@@ -138,7 +138,9 @@ pub fn links() -> io::Result<Vec<Link>> {
 pub struct Address {
     /// The index of its device.
     pub device: u32,
+    /// The address itself.
     pub ip: IpAddr,
+    /// The length of its subnet's prefix.
     pub prefix: u8,
     /// Whether it has a lifetime, as from DHCP or a router's advertisement.
     pub is_dynamic: bool,
@@ -153,11 +155,11 @@ pub struct Address {
 impl Address {
     /// Whether `other` is in its subnet.
     pub fn has_neighbour(&self, other: IpAddr) -> bool {
-        common_bits(self.ip, other) >= Some(self.prefix.into())
+        is_in_network(other, self.ip, self.prefix)
     }
 
     #[cfg(test)]
-    pub fn parse(device: u32, text: &str) -> Self {
+    pub(crate) fn parse(device: u32, text: &str) -> Self {
         let (ip, prefix) = text.split_once('/').unwrap();
         let (ip, prefix) = (ip.parse().unwrap(), prefix.parse().unwrap());
         Self {
@@ -237,17 +239,17 @@ pub fn ipsec_destinations() -> io::Result<Vec<(IpAddr, u8)>> {
 /// Whether tc has an action that sends frames to another device. The kernel skips the valve's hook for those.
 pub fn has_tc_redirect() -> io::Result<bool> {
     let kind = with_attribute(&[], TCA_ACT_KIND, b"mirred\0");
-    let body = with_attribute(&[0; 4], TCA_ACT_TAB, &with_attribute(&[], 1, &kind));
-    Ok(!dump(None, RTM_GETACTION, &body, |body| {
-        attribute(attribute(body.get(4..)?, TCA_ACT_TAB)?, 0).map(drop)
-    })?
-    .is_empty())
+    // The table's entries are numbered: from 1 in the request, and from 0 in the answer.
+    let request = with_attribute(&[0; 4], TCA_ACT_TAB, &with_attribute(&[], 1, &kind));
+    let first_entry = |body: &[u8]| attribute(attribute(body.get(4..)?, TCA_ACT_TAB)?, 0).map(drop);
+    Ok(!dump(None, RTM_GETACTION, &request, first_entry)?.is_empty())
 }
 
 /// The devices whose tc filters run a BPF program, or ask the card to apply them. Either can redirect unseen.
 pub fn opaque_tc_filters() -> io::Result<Vec<u32>> {
     let mut devices = dump(None, RTM_GETQDISC, &[0; 20], |body| {
-        (number(body.get(12..)?)? == TC_H_INGRESS).then(|| number(&body[4..]))?
+        let is_ingress = number(body.get(12..)?)? == TC_H_INGRESS;
+        number(&body[4..]).filter(|_| is_ingress)
     })?;
     devices.dedup();
     let mut found = Vec::new();

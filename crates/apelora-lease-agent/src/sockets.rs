@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::fd::{AsFd as _, BorrowedFd};
 
-use apelora_lease::roster::common_bits;
+use apelora_lease::roster::source_for;
 use apelora_lease::wire::{MAX_DATAGRAM, Wire};
 use apelora_lease::{Message, Roster, Seat};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
@@ -63,9 +63,8 @@ impl Sockets {
     pub fn send(&self, to: Seat, message: &Message) {
         let datagram = self.wire.seal(to, message);
         for address in addresses(&self.roster, to) {
-            let fitting =
-                self.bound.iter().filter_map(|(own, socket)| Some((common_bits(*own, address)?, socket)));
-            if let Some((_, socket)) = fitting.max_by_key(|(bits, _)| *bits) {
+            let source = source_for(self.bound.iter().map(|(own, _)| *own), address);
+            if let Some((_, socket)) = self.bound.iter().find(|(own, _)| Some(*own) == source) {
                 let _ = socket.send_to(&datagram, (address, self.roster.port));
             }
         }

@@ -5,17 +5,17 @@
 use std::io;
 use std::net::IpAddr;
 
-use apelora_lease::roster::common_bits;
+use apelora_lease::roster::{is_in_network, source_for};
 use apelora_lease::{Roster, Seat};
 
-use crate::Result;
 use crate::devices::{self, Role};
 use crate::netlink::{self, Address, Link, Route};
+use crate::{Result, sockets};
 
 /// What the kernel says about the host's network.
 pub struct Layout {
     pub links: Vec<Link>,
-    pub addresses: Vec<Address>,
+    addresses: Vec<Address>,
     ipsec: Vec<(IpAddr, u8)>,
     /// The route to each address of a peer that has one.
     routes: Vec<(IpAddr, Route)>,
@@ -30,19 +30,11 @@ enum Way {
     Unsound(String),
 }
 
-/// The own address from which the agent sends to `to`.
-fn source(roster: &Roster, seat: Seat, to: IpAddr) -> Option<IpAddr> {
-    let own = roster.members.get(usize::from(seat))?.addresses.iter();
-    own.filter_map(|own| Some((common_bits(*own, to)?, *own)))
-        .max_by_key(|(bits, _)| *bits)
-        .map(|(_, own)| own)
-}
-
 impl Layout {
     pub fn read(roster: &Roster, seat: Seat) -> io::Result<Self> {
         let mut routes = Vec::new();
         for to in roster.seats().filter(|(peer, _)| *peer != seat).flat_map(|(_, peer)| &peer.addresses) {
-            let Some(from) = source(roster, seat, *to) else { continue };
+            let Some(from) = source_for(sockets::addresses(roster, seat), *to) else { continue };
             routes.extend(netlink::route(from, *to)?.map(|route| (*to, route)));
         }
         // The devices come last, so that a link which has gone down meanwhile explains its route.
@@ -58,7 +50,7 @@ impl Layout {
         for (_, peer) in (0..).zip(&mut sound.members).filter(|(other, _)| *other != seat) {
             let (mut is_down, mut fault) = (false, None);
             peer.addresses.retain(|to| {
-                let Some(from) = source(roster, seat, *to) else { return false };
+                let Some(from) = source_for(sockets::addresses(roster, seat), *to) else { return false };
                 match self.way(from, *to, &peer.name) {
                     Way::Sound => return true,
                     Way::Down => is_down = true,
@@ -98,14 +90,10 @@ impl Layout {
         if let Some(tunnel) = used.into_iter().flatten().find_map(|link| tunnel_under(link, &self.links)) {
             return through(&format!("the tunnel {}", tunnel.name));
         }
+        if self.ipsec.iter().any(|(network, prefix)| is_in_network(to, *network, *prefix)) {
+            return through("IPsec");
+        }
         match route {
-            _ if self
-                .ipsec
-                .iter()
-                .any(|(network, prefix)| common_bits(*network, to) >= Some((*prefix).into())) =>
-            {
-                through("IPsec")
-            }
             Some(Route { has_gateway: false, .. }) if own.has_carrier => Way::Sound,
             Some(_) if own.has_carrier => {
                 Way::Unsound(format!("{peer} is not on the same link; connect the members without a router"))
@@ -115,8 +103,22 @@ impl Layout {
     }
 }
 
+/// This host's lasting addresses that the lease could use; none if they cannot be read.
+pub fn usable_addresses() -> Vec<Address> {
+    let (links, addresses) = (netlink::links().unwrap_or_default(), netlink::addresses().unwrap_or_default());
+    let is_usable = |address: &&Address| {
+        let is_local = matches!(address.ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
+        links.iter().find(|link| link.index == address.device).is_some_and(|link| {
+            devices::role(link) != Role::Inward
+                && tunnel_under(link, &links).is_none()
+                && !(is_local || address.is_secondary || devices::may_float(address, link, &addresses, &[]))
+        })
+    };
+    addresses.iter().filter(is_usable).copied().collect()
+}
+
 /// A device that `link` may send through, and that is no card, bond, bridge or VLAN.
-pub fn tunnel_under<'a>(link: &'a Link, links: &'a [Link]) -> Option<&'a Link> {
+fn tunnel_under<'a>(link: &'a Link, links: &'a [Link]) -> Option<&'a Link> {
     match (link.kind.as_str(), devices::role(link)) {
         (_, Role::Stacked) => {
             let is_below =

@@ -198,7 +198,9 @@ impl Record {
         self.bar > 0 && self.bar >= self.boot
     }
 
-    /// Puts `reboot` into an agent's record of its own seat. Older leaders would refuse a report with a new field.
+    /// Puts `reboot` into the unused fields `bar` and `boot_known_secs` of an agent's record of its own seat.
+    ///
+    /// Older leaders would refuse a report with a new field.
     pub(crate) fn tell_reboot(&mut self, reboot: Reboot) {
         self.bar = 1;
         self.boot_known_secs = match reboot {

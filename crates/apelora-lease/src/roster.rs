@@ -150,8 +150,19 @@ pub const fn peers_for_proof(members: usize) -> usize {
     members / 2 + 1
 }
 
+/// Whether `ip` has the first `prefix` bits of `network`.
+pub fn is_in_network(ip: IpAddr, network: IpAddr, prefix: u8) -> bool {
+    common_bits(ip, network).is_some_and(|bits| bits >= prefix.into())
+}
+
+/// The one of `own` from which a member sends to `to`: that with the longest common prefix.
+pub fn source_for(own: impl Iterator<Item = IpAddr>, to: IpAddr) -> Option<IpAddr> {
+    let fitting = own.filter_map(|own| Some((common_bits(own, to)?, own)));
+    fitting.max_by_key(|(bits, _)| *bits).map(|(_, own)| own)
+}
+
 /// The length of the common prefix of two addresses; `None` if the families differ.
-pub const fn common_bits(a: IpAddr, b: IpAddr) -> Option<u32> {
+const fn common_bits(a: IpAddr, b: IpAddr) -> Option<u32> {
     match (a, b) {
         (IpAddr::V4(a), IpAddr::V4(b)) => Some((a.to_bits() ^ b.to_bits()).leading_zeros()),
         (IpAddr::V6(a), IpAddr::V6(b)) => Some((a.to_bits() ^ b.to_bits()).leading_zeros()),

@@ -57,10 +57,21 @@ pub struct HostReport {
     pub is_preparing: bool,
     /// Whether its program knows the proof `cut-off`, and installs the roster of the network lease.
     pub knows_cut_off: bool,
-    /// The addresses that the network lease could use, each with the index of its device and its prefix.
-    pub addresses: Vec<(u32, IpAddr, u8)>,
+    /// The addresses that the network lease could use.
+    pub addresses: Vec<HostAddress>,
     /// Why it cannot do what the configuration asks of it.
     pub problem: Option<String>,
+}
+
+/// One of a host's addresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostAddress {
+    /// The index of its device.
+    pub device: u32,
+    /// The address itself.
+    pub ip: IpAddr,
+    /// The length of its subnet's prefix.
+    pub prefix: u8,
 }
 
 /// A stored report.

@@ -12,7 +12,9 @@ mod version;
 
 pub use catch_up::{Standing, newest_trusted};
 pub use gate::{Gate, Reading};
-pub use head::{Head, HostReport, ListedHost, REPORT_INTERVAL, REPORT_LIFETIME, Reported, Shared};
+pub use head::{
+    Head, HostAddress, HostReport, ListedHost, REPORT_INTERVAL, REPORT_LIFETIME, Reported, Shared,
+};
 pub use roster::{Database, Host, HostKey, Role, Roster, Wish, keepers};
 pub use token::{Invitation, TOKEN_LIFETIME, TOKEN_PREFIX, Token, check_clock};
 pub use version::{Conflict, Edits, Items, Key, Version, edits_between, with_edits};

@@ -44,6 +44,11 @@ pub(crate) fn ask(question: &str) -> Result<String, CommandError> {
     Ok(ask_line(question)?.unwrap_or_default())
 }
 
+/// Asks a question, and returns whether the answer is yes.
+pub(crate) fn is_yes(question: &str) -> Result<bool, CommandError> {
+    Ok(matches!(ask(question)?.trim().to_lowercase().as_str(), "yes" | "y"))
+}
+
 /// Asks a question and returns the answer, or `None` at the end of the input.
 pub(crate) fn ask_line(question: &str) -> Result<Option<String>, CommandError> {
     let mut out = io::stderr().lock();

@@ -30,7 +30,7 @@ pub(crate) struct Agents {
     /// When the latest finished round began, and its answers.
     latest: Option<(BootTime, Option<Arc<Round>>)>,
     next_at: BootTime,
-    /// When the first of the latest rounds began, if half of the agents or more have answered none of them.
+    /// Since when half of the agents or more have been silent.
     silent_since: Option<BootTime>,
 }
 
@@ -121,7 +121,7 @@ impl Supervisor {
         self.follow_proofs(now);
     }
 
-    /// Gives the time of a late port when most agents answer again after an outage, but not to one that had failed before.
+    /// After an outage of most agents, gives each member [`LATE_PORT_TIME`], unless it was silent before.
     fn note_outage_of_agents(&mut self, began: BootTime, round: Option<&Round>) {
         let has_majority = round.is_some_and(|round| {
             let silent = round.members().filter(|(_, report)| report.is_none()).count();
@@ -154,7 +154,7 @@ impl Supervisor {
         Some(match input.plans.get(member) {
             _ if self.is_dry_run() => Err(Unarmed::DryRun),
             _ if is_locked => Err(Unarmed::PowerLocked),
-            // A barred agent takes any other wish for a lock, and would not reboot.
+            // A barred agent reboots only while it is wished armed.
             _ if round.is_some_and(|round| round.reboot(member.as_str()).is_some()) => Ok(()),
             // Its restarts rely on the lease, and take away its instances one by one.
             _ if !is_current || row.is_none_or(MemberRow::is_proven_off) => return None,

@@ -150,7 +150,7 @@ impl Supervisor {
             let bar = self.bar_of(&member, &proof);
             let has_booted = bar.is_some_and(|bar| bar.boot < boot)
                 || self.boot_age(now, &member).is_some_and(|age| age < proof.age);
-            let lacks_valve = self.valve_sign(now, &member).is_some_and(|sign| sign.is_missing);
+            let lacks_valve = self.is_valve_missing(&member);
             let is_permitted = bar.is_some_and(|bar| bar.is_permitted);
             // The proof `cut-off` begins no bar. It completes its own if peers that have missed it are needed.
             let may_bar = |boot: u64| bar.map_or(rule != LeaseRule::IsBar, |bar| bar.boot == boot);

@@ -76,7 +76,7 @@ impl Supervisor {
             _ if !round.has(name) => return Some(Unarmed::NotInRoster),
             Some(report) if report.valve == Valve::NotEnrolled => return Some(Unarmed::NotInRoster),
             _ if round.standing(name).is_barred() => {
-                let sends = self.valve_sign(now, member).is_some_and(|sign| sign.is_missing)
+                let sends = self.is_valve_missing(member)
                     || (self.member(member).is_up()
                         && self.view().is_some_and(|view| self.has_outlived_lease(now, view, member)));
                 return Some(if sends { Unarmed::OutlivedBar } else { Unarmed::Barred });

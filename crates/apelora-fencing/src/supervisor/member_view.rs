@@ -171,7 +171,7 @@ impl<'a> MemberView<'a> {
     /// When the latest round began, if that has found it cut off.
     pub(crate) fn cut_off_at(self, now: BootTime) -> Option<BootTime> {
         let (began, round) = self.supervisor.agents.round(now)?;
-        let lacks_valve = self.supervisor.valve_sign(now, self.name).is_some_and(|sign| sign.is_missing);
+        let lacks_valve = self.supervisor.is_valve_missing(self.name);
         (round.standing(self.name.as_str()) == Standing::CutOff && !lacks_valve).then_some(began)
     }
 

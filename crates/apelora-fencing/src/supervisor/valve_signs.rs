@@ -21,9 +21,14 @@ const STORE_PRECISION: Duration = Duration::from_secs(3);
 
 impl Supervisor {
     /// The newest sign about the member's valve, with its age now.
-    pub(super) fn valve_sign(&self, now: BootTime, member: &MemberName) -> Option<ValveSign> {
+    fn valve_sign(&self, now: BootTime, member: &MemberName) -> Option<ValveSign> {
         let (noted_at, sign) = self.tracker.members.get(member)?.valve_sign?;
         Some(sign.older_by(now.since(noted_at)))
+    }
+
+    /// Whether the newest sign shows a life without a valve. If there is no sign, [`Self::has_valve`] is false too.
+    pub(super) fn is_valve_missing(&self, member: &MemberName) -> bool {
+        self.tracker.members.get(member).and_then(|it| it.valve_sign).is_some_and(|(_, sign)| sign.is_missing)
     }
 
     /// Keeps `sign`, whose age is that at `at`, unless a newer one is known.
@@ -64,8 +69,8 @@ impl Supervisor {
             for sign in row.valve_sign.into_iter().chain(uptime.map(ValveSign::missing)) {
                 self.note_valve_sign(at, member, sign);
             }
-            // Where no renewal is known, an old heartbeat contradicts nothing. A renewal may be younger by a fifth than its
-            // sign says, which may prevent a proof, but must not end one.
+            // Where no renewal is known, an old heartbeat contradicts nothing. A renewal's age has a tenth added, and the
+            // peer's clock may have been faster by a tenth instead. That may prevent a proof, but must not end one.
             let outlives =
                 |age: &Duration| self.valve_sign(now, member).is_some_and(|it| *age < it.time * 4 / 5);
             if let Some(age) = listed.heartbeat.map(|heartbeat| heartbeat.age + WAIT).filter(outlives) {

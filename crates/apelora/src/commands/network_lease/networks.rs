@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
 use std::net::IpAddr;
 
-use apelora_lease::roster::{Member, common_bits};
-use apelora_sharing::HostReport;
+use apelora_lease::roster::{Member, is_in_network};
+use apelora_sharing::{HostAddress, HostReport};
 
 use crate::command_error::CommandError;
 use crate::output::{print_message, terminal_width};
@@ -20,23 +20,18 @@ type Offer = Vec<(String, IpAddr)>;
 fn shared(members: &[Member], reports: &BTreeMap<String, HostReport>) -> Vec<Offer> {
     let addresses = |member: &Member| reports.get(&member.name).map_or(&[][..], |report| &report.addresses);
     let (mut members, mut offers) = (members.to_vec(), Vec::new());
-    for &(_, network, prefix) in members.first().map(addresses).unwrap_or_default() {
-        let in_network = |member: &Member| {
-            let mut own = addresses(member).iter();
-            own.find(|(_, ip, length)| *length == prefix && common_bits(*ip, network) >= Some(prefix.into()))
-                .copied()
-        };
+    for network in members.first().map(addresses).unwrap_or_default() {
+        let fits =
+            |it: &&HostAddress| it.prefix == network.prefix && is_in_network(it.ip, network.ip, it.prefix);
+        let in_network = |member: &Member| addresses(member).iter().find(fits);
         let Some(found) = members.iter().map(in_network).collect::<Option<Vec<_>>>() else { continue };
         // A managed bridge of Incus has the same address on all members.
-        if (1..found.len()).any(|at| found[..at].iter().any(|earlier| earlier.1 == found[at].1)) {
+        if (1..found.len()).any(|at| found[..at].iter().any(|earlier| earlier.ip == found[at].ip)) {
             continue;
         }
         let mut offer = Offer::new();
-        for (member, (device, ip, _)) in members.iter_mut().zip(found) {
-            if !addresses(member)
-                .iter()
-                .any(|(other, used, _)| *other == device && member.addresses.contains(used))
-            {
+        for (member, &HostAddress { device, ip, .. }) in members.iter_mut().zip(found) {
+            if !addresses(member).iter().any(|it| it.device == device && member.addresses.contains(&it.ip)) {
                 member.addresses.push(ip);
                 offer.push((member.name.clone(), ip));
             }
@@ -61,9 +56,11 @@ pub(super) fn offer(
             flags.join(" ")
         );
         print_message(&hanging_indent("", &printable(&text), terminal_width()));
-        if !is_confirmed && io::stdin().is_terminal() {
-            let answer = prompt::ask("Use this network too? Type yes or no:")?.trim().to_lowercase();
-            accepted.extend(offer.into_iter().filter(|_| ["yes", "y"].contains(&answer.as_str())));
+        if !is_confirmed
+            && io::stdin().is_terminal()
+            && prompt::is_yes("Use this network too? Type yes or no:")?
+        {
+            accepted.extend(offer);
         }
     }
     Ok(accepted)
@@ -85,6 +82,10 @@ mod tests {
                 (2, ip(format!("2001:db8:1::{n}")), 64),
             ];
             addresses.extend((n < 3).then(|| (4, ip(format!("10.0.2.{n}")), 24)));
+            let addresses = addresses
+                .into_iter()
+                .map(|(device, ip, prefix)| HostAddress { device, ip, prefix })
+                .collect();
             (format!("s{n}"), HostReport { addresses, ..HostReport::default() })
         };
         let member = |n: u8| Member { name: format!("s{n}"), addresses: vec![ip(format!("10.0.0.{n}"))] };

@@ -41,7 +41,8 @@ pub(in crate::commands) async fn confirmed(
                 if failed.is_empty() || is_settled || waited >= FAILED_WAIT {
                     return Ok(warning(&failed));
                 }
-                String::new()
+                sleep(POLL_INTERVAL).await;
+                continue;
             }
             Ok((_, running)) => {
                 format!("the release of {} from the network lease is not confirmed", names(&running))
@@ -100,16 +101,16 @@ fn may_still_postpone(member: &Member) -> bool {
 fn warning(failed: &[&Member]) -> Option<String> {
     let reboot = |member: &&Member| {
         let (name, lease) = (&member.name, member.network_lease.as_ref().filter(|it| it.is_barred())?);
-        Some(match () {
-            () if lease.is_reboot_postponed => format!(" {name}: {}.", lease.clause),
-            () if lease.tells_reboot() => {
-                format!(" WARNING: this could not stop the reboot of {name}: {}.", lease.clause)
-            }
-            () => format!(
+        Some(if lease.is_reboot_postponed {
+            format!(" {name}: {}.", lease.clause)
+        } else if lease.tells_reboot() {
+            format!(" WARNING: this could not stop the reboot of {name}: {}.", lease.clause)
+        } else {
+            format!(
                 " WARNING: this could not stop a reboot of {name}, because its agent is out of reach. If that knows of \
                  its bar already, it reboots by itself within three minutes, without a shutdown. Otherwise it is told \
                  to wait as soon as it answers."
-            ),
+            )
         })
     };
     (!failed.is_empty()).then(|| {

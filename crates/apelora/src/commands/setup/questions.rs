@@ -37,10 +37,9 @@ pub(in crate::commands) fn confirm(is_confirmed: bool) -> Result<(), CommandErro
         return Ok(());
     }
     require_terminal("--yes")?;
-    match prompt::ask("Type yes to go on:")?.trim().to_lowercase().as_str() {
-        "yes" | "y" => Ok(()),
-        _ => Err(CommandError::Failed("nothing was changed".to_owned())),
-    }
+    prompt::is_yes("Type yes to go on:")?
+        .then_some(())
+        .ok_or_else(|| CommandError::Failed("nothing was changed".to_owned()))
 }
 
 pub(super) fn database(args: &SetupArgs) -> Result<Option<Database>, CommandError> {

@@ -129,7 +129,10 @@ impl Agent {
                 && has_booted(),
             is_preparing: is_unfinished,
             knows_cut_off: true,
-            addresses: apelora_lease_agent::usable_addresses(),
+            addresses: apelora_lease_agent::usable_addresses()
+                .iter()
+                .map(|it| apelora_sharing::HostAddress { device: it.device, ip: it.ip, prefix: it.prefix })
+                .collect(),
             problem: lock(&self.problem).clone().or(unfinished).or_else(|| lock(&self.chore_problem).clone()),
         }
     }
