@@ -213,6 +213,22 @@ fn only_the_boot_with_a_timed_promise_can_be_barred() {
 }
 
 #[test]
+fn one_peers_bar_is_named_until_the_next_boot() {
+    let mut cluster = Cluster::armed(3, 0);
+    let named = |cluster: &mut Cluster| {
+        let on_disk =
+            cluster.with_agent(1, |agent, _, _| Vec::from_iter(agent.stored().barred_peers().map(|it| it.0)));
+        (cluster.round(1, &Orders::default()).barred_by("m0").collect::<String>(), on_disk.unwrap())
+    };
+    assert_eq!(named(&mut cluster), (String::new(), vec![]));
+    bar(&mut cluster, 1, 1);
+    assert_eq!(named(&mut cluster), ("m1".to_owned(), vec![0]));
+    cluster.power_off(0, 10);
+    cluster.run(20);
+    assert_eq!(named(&mut cluster), (String::new(), vec![]));
+}
+
+#[test]
 fn a_member_that_learns_of_its_bar_closes_a_valve_that_was_opened_by_hand() {
     let mut cluster = Cluster::armed(3, 0);
     cluster.has_database = false;

@@ -14,6 +14,8 @@ use crate::data::{root, setting};
 
 /// The number of seeds with which each scenario is played. `APELORA_SCENARIO_SEEDS` overrides it.
 const SEEDS: u64 = 25;
+/// A scenario with the network lease takes ten times as long, so it gets only a fifth of them.
+const LEASE_SHARE: u64 = 5;
 
 fn play(case: &Case, seed: u64) -> Result<(), String> {
     Player::new(case, seed, false)?.play()
@@ -37,13 +39,14 @@ fn the_scenarios_of_the_project() {
     assert!(cases.len() > 20, "only {} scenarios", cases.len());
     let mut failures = Vec::new();
     for case in &cases {
+        let seeds = if case.setup.network_lease { seeds.div_ceil(LEASE_SHARE) } else { seeds };
         let failed: Vec<_> = (0..seeds).filter_map(|seed| Some((seed, play(case, seed).err()?))).collect();
         if let Some((seed, error)) = failed.first() {
             println!("{}, seed {seed}:\n{}\n", case.name, events(case, *seed).join("\n"));
             failures.push(format!("{}: {} of {seeds} seeds; seed {seed}: {error}", case.name, failed.len()));
         }
     }
-    println!("{} scenarios, {seeds} seeds each", cases.len());
+    println!("{} scenarios, up to {seeds} seeds each", cases.len());
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
