@@ -59,6 +59,16 @@ def backup():
     assert [path.stat().st_mode & 0o777 for path in (file.parent, file)] == [0o700, 0o600]
     dump = gzip.decompress(file.read_bytes()).decode()
     assert 'CREATE TABLE `apelora_audit`' in dump and 'Dump completed' in dump, dump[-500:]
+    # The newest names are from a wrong clock. The others are what a person has put there.
+    in_turn = [file.with_name(f'apelora-209901{day}T000000Z.sql.gz') for day in range(10, 24)]
+    foreign = [file.with_name('apelora-2019-keep.sql.gz'), file.parent / '2019' / file.name, file.parent / 's3' / file.name]
+    for path in in_turn + foreign:
+        path.parent.mkdir(exist_ok=True)
+        path.touch()
+    file.unlink()
+    LAB.on(2, 'apelora-galera', 'backup')
+    [new] = set(file.parent.rglob('*.gz')) - {*in_turn, *foreign}
+    assert new.stat().st_size and [path for path in in_turn + foreign if not path.exists()] == in_turn[:1]
 
 
 def restore():
