@@ -29,6 +29,8 @@ pub struct Facts<'a> {
     pub failing_targets: Vec<String>,
     /// Whether any target for messages exists.
     pub has_targets: bool,
+    /// A sentence for each setting that has two readings.
+    pub doubtful_settings: &'a [String],
 }
 
 /// Whether a leader watches the cluster. The texts explain the problem and its remedy in whole sentences.

@@ -6,7 +6,7 @@ use apelora_maintenance::entry_types::POWER_LOCK;
 use crate::findings::finding;
 use crate::{Facts, LeaderView, notes};
 
-/// Returns the verdict of a site without a cluster. Of `facts`, only the targets and the database's majority count.
+/// Returns the verdict of a site without a cluster. Of `facts`, only the targets, the settings and the database's majority count.
 pub fn verdict_on_holds(facts: &Facts<'_>, holds: HoldSummary) -> Status {
     let mut findings = Vec::new();
     let mut headline = headline(&holds);
@@ -17,6 +17,7 @@ pub fn verdict_on_holds(facts: &Facts<'_>, holds: HoldSummary) -> Status {
         findings.push(finding("cannot_tell", Level::Unknown, sentence.to_owned()).needing_person().into());
     }
     findings.extend(overdue(&holds));
+    findings.extend(notes::about_settings(facts));
     findings.extend(notes::about_messages(facts, "a hold is placed or released"));
     findings.sort_by_key(|finding: &Finding| std::cmp::Reverse(finding.level.known()));
     Status {

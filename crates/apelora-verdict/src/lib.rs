@@ -71,6 +71,7 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
         }
     };
     findings.extend(hosts::about_configuration(facts));
+    findings.extend(notes::about_settings(facts));
     findings.extend(notes::about_messages(facts, "this verdict changes"));
     findings.sort_by_key(|finding| (std::cmp::Reverse(finding.level.known()), !finding.needs_person));
     let servers: Vec<_> = facts

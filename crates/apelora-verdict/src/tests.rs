@@ -206,6 +206,7 @@ impl Cluster {
             failing_targets: self.failing_targets.clone(),
             shared: self.shared.as_ref(),
             has_targets: true,
+            doubtful_settings: &[],
         })
     }
 
@@ -236,6 +237,18 @@ fn a_healthy_cluster_is_protected() {
     let cluster = Cluster::new();
     cluster.assert(0, false, "4 of 4 servers are protected. Nothing is needed from you.");
     assert!(cluster.findings().is_empty());
+}
+
+#[test]
+fn a_setting_with_two_readings_is_a_note() {
+    let doubts = ["a: 1.000 may mean 1 or 1000.".to_owned()];
+    let status =
+        Site::new().judge(None, |facts| verdict(&Facts { doubtful_settings: &doubts, ..facts.clone() }));
+    let [note] = &status.findings[..] else { panic!("{:?}", status.findings) };
+    assert_eq!(
+        (note.code.as_str(), &note.sentence, status.needs_person),
+        ("doubtful_setting", &doubts[0], false)
+    );
 }
 
 #[test]

@@ -48,6 +48,7 @@ pub(crate) struct App {
     clock_and_ids: ClockAndIds,
     host: String,
     settings: Vec<SettingStatus>,
+    doubtful_settings: Vec<String>,
     /// How long audit rows are kept; `None` if for ever.
     audit_retention: Option<Duration>,
     has_majority: bool,
@@ -69,6 +70,7 @@ impl App {
             clock_and_ids,
             host: config.host.clone(),
             settings: config.settings.clone(),
+            doubtful_settings: config.doubtful_settings.clone(),
             audit_retention: config.audit_retention,
             has_majority: true,
             refusals: Arc::default(),
@@ -106,6 +108,11 @@ impl App {
     /// Returns the host name of this Apelora server.
     pub(crate) fn host(&self) -> &str {
         &self.host
+    }
+
+    /// Returns a sentence for each setting that has two readings.
+    pub(crate) fn doubtful_settings(&self) -> &[String] {
+        &self.doubtful_settings
     }
 
     /// Returns the effective settings. They do not contain the values of secrets.

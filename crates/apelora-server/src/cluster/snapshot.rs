@@ -55,6 +55,7 @@ pub(crate) struct ClusterSnapshot {
     has_majority: bool,
     /// The holds, if the installation has never had a worker or a cluster.
     holds: Option<HoldSummary>,
+    pub(super) doubtful_settings: Vec<String>,
 }
 
 impl App {
@@ -97,6 +98,7 @@ impl App {
             targets,
             shared,
             has_majority,
+            doubtful_settings: self.doubtful_settings().to_vec(),
             ..ClusterSnapshot::new(stored, open, lease, row)
         })
     }
@@ -144,6 +146,7 @@ impl ClusterSnapshot {
             parse_error,
             has_majority: true,
             holds: None,
+            doubtful_settings: Vec::new(),
         }
     }
 

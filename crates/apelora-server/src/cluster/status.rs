@@ -78,6 +78,7 @@ impl ClusterSnapshot {
             servers: names.iter().map(|name| self.server(name)).collect(),
             workers: self.workers().collect(),
             shared: self.shared(),
+            doubtful_settings: &self.doubtful_settings,
             failing_targets: self.targets().iter().filter_map(messages::describe_if_failing).collect(),
             // A heartbeat gets no messages, but its failure must show.
             has_targets: self

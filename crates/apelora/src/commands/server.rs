@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use apelora_fencing::status::SettingStatus;
 use apelora_server::{ClockAndIds, Server, ServerConfig};
 use apelora_store::{BackfillProgress, Store, StoreConfig};
 
 use super::db::{BACKFILL_BATCH, ProgressThrottle};
 use crate::cli::ConfigArgs;
 use crate::command_error::CommandError;
-use crate::config::{EnvVars, Installation, ServerOptions};
+use crate::config::{EnvVars, Installation, Provenance, ServerOptions};
 use crate::{cleanup, filesystem, logging, repair, signals, system, systemd};
 
 pub(super) fn run(args: ConfigArgs<ServerOptions>, environment: EnvVars) -> Result<(), CommandError> {
@@ -22,12 +21,12 @@ pub(super) fn run(args: ConfigArgs<ServerOptions>, environment: EnvVars) -> Resu
     if let Some(warning) = warning {
         tracing::warn!("{warning}");
     }
-    tokio::runtime::Runtime::new()?.block_on(serve(config, provenance.effective, installation))
+    tokio::runtime::Runtime::new()?.block_on(serve(config, provenance, installation))
 }
 
 async fn serve(
     config: ServerOptions,
-    settings: Vec<SettingStatus>,
+    provenance: Provenance,
     installation: Installation,
 ) -> Result<(), CommandError> {
     let stop = signals::shutdown_signal()?;
@@ -42,7 +41,8 @@ async fn serve(
             store.clone(),
             apelora_sharing::Gate::default(),
         )),
-        settings,
+        settings: provenance.effective,
+        doubtful_settings: provenance.doubts,
         public_endpoint: config.server.public_endpoint.clone(),
         proxy_headers: config.server.proxy_headers,
         audit_retention: (config.server.audit_min_days > 0)

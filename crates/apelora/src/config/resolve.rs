@@ -10,13 +10,16 @@ use apelora_fencing::OpenEnum;
 use apelora_fencing::status::{SettingStatus, ValueSource};
 use apelora_store::DatabaseUrl;
 use apelora_text::{Position, look_alike};
-pub(crate) use spelling::truth;
+pub(crate) use spelling::{thousands_doubt, truth};
 
 use super::error::UsageError;
 use super::setting::{BMC_SECRET_PREFIX, CONFIG_FILE_ENV, ENV_PREFIX, Exposure, SettingSpec};
 
 /// Maximum size of the configuration file in bytes.
 const FILE_MAX: u64 = 1 << 20;
+/// The settings by which rows are deleted, each with the value that keeps them all.
+const KEEPS_ALL: [(&str, &str); 3] =
+    [("audit_min_days", "0"), ("history_max_entries", "0"), ("history_min_days", "36500")];
 
 /// The configuration of a process, or a part of it.
 pub(crate) trait Configuration: Sized {
@@ -46,6 +49,8 @@ pub(crate) struct RawValues {
     /// The path of the configuration file. It is empty if there is none.
     file: PathBuf,
     bmc_secrets: Vec<String>,
+    /// A sentence for each setting of the file that has two readings.
+    doubts: BTreeMap<&'static str, String>,
     /// The places of the package's files.
     pub(crate) installation: Option<super::Installation>,
 }
@@ -58,6 +63,8 @@ pub(crate) struct Provenance {
     pub(crate) effective: Vec<SettingStatus>,
     /// The names of the BMC secrets in the environment.
     pub(crate) bmc_secrets: Vec<String>,
+    /// A sentence for each setting that has two readings, also of other processes.
+    pub(crate) doubts: Vec<String>,
 }
 
 impl RawValues {
@@ -73,6 +80,7 @@ impl RawValues {
             values: BTreeMap::new(),
             file: PathBuf::new(),
             bmc_secrets: Vec::new(),
+            doubts: BTreeMap::new(),
             installation: None,
         };
         for setting in specs {
@@ -140,6 +148,7 @@ impl RawValues {
             };
             UsageError::new(format_args!("configuration file {path_name}, {problem}"))
         })?;
+        let spans = toml::de::DeTable::parse(&text).map(toml::Spanned::into_inner).unwrap_or_default();
         for (key, value) in table {
             if is_bmc_secret(&key) {
                 return Err(UsageError::new(format_args!(
@@ -163,15 +172,28 @@ impl RawValues {
             {
                 continue;
             }
-            let text = toml_text(setting, value)
+            let given = toml_text(setting, value)
                 .map_err(|problem| UsageError::new(format_args!("{key} ({path_name}): {problem}")))?;
-            self.insert(setting, text, ValueSource::File);
+            let written =
+                spans.iter().find(|(name, _)| *name.get_ref() == key).map(|(_, it)| &text[it.span()]);
+            let Some(doubt) = written.and_then(thousands_doubt) else {
+                self.insert(setting, given, ValueSource::File);
+                continue;
+            };
+            // Earlier versions took it, so it must not stop a service.
+            let keeps_all = KEEPS_ALL.iter().find(|(name, _)| *name == key).map(|(_, value)| *value);
+            let meanwhile =
+                keeps_all.map_or(format!("it counts as {given}"), |_| "nothing is deleted".to_owned());
+            self.insert(setting, keeps_all.map_or(given, str::to_owned), ValueSource::File);
+            self.doubts
+                .insert(setting.name, format!("{key} in {path_name}: {doubt}. Until then, {meanwhile}."));
         }
         path.clone_into(&mut self.file);
         Ok(())
     }
 
     fn insert(&mut self, setting: &'static SettingSpec, given: String, origin: ValueSource) {
+        self.doubts.remove(setting.name);
         self.values.insert(setting.name, Value { text: spelling::usual(setting, &given), given, origin });
     }
 
@@ -224,7 +246,12 @@ impl RawValues {
             value: HIDDEN.to_owned(),
             source: OpenEnum::Known(ValueSource::Environment),
         }));
-        Provenance { explicit, effective, bmc_secrets: self.bmc_secrets }
+        Provenance {
+            explicit,
+            effective,
+            bmc_secrets: self.bmc_secrets,
+            doubts: self.doubts.into_values().collect(),
+        }
     }
 
     fn effective(&self, setting: &SettingSpec) -> SettingStatus {

@@ -84,6 +84,7 @@ impl Night {
             workers: workers.iter().flatten().collect(),
             failing_targets: Vec::new(),
             has_targets: true,
+            doubtful_settings: &[],
             shared: None,
         }))
     }

@@ -32,6 +32,13 @@ pub(crate) fn truth(text: &str) -> Option<bool> {
     }
 }
 
+/// Gives both readings of a TOML number such as `1.000`, in which much of Europe sees a thousand.
+pub(crate) fn thousands_doubt(written: &str) -> Option<String> {
+    let small: u16 =
+        written.strip_suffix(".000")?.parse().ok().filter(|number| (1..1_000).contains(number))?;
+    Some(format!("{written} may mean {small} or {small}000; write one of them"))
+}
+
 /// Converts a duration such as `2h` to a number of units, unless something would be left over.
 fn whole_units(text: &str, unit_secs: i64) -> Option<String> {
     let duration = parse_duration(text).ok().filter(|duration| duration.subsec_nanoseconds() == 0)?;
