@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use apelora_server::user_file;
 use apelora_sharing::{Edits, Key, Role, edits_between, with_edits};
 use apelora_store::DatabaseUrl;
 use serde_json::{Value, json};
@@ -14,7 +15,7 @@ use crate::file_update::SIZE_MAX;
 use crate::local::files::{Files, Readers, at};
 use crate::local::programs;
 use crate::local::settings::{DATABASE_URL, NAMES, OWN_SETTINGS, Settings, variable_name};
-use crate::local::snapshot::Snapshot;
+use crate::local::snapshot::{Snapshot, path_of};
 use crate::output::{Format, print, print_line, print_message};
 use crate::printable::printable;
 use crate::prompt;
@@ -25,6 +26,8 @@ use crate::sharing::link::Agents;
 use crate::sharing::protocol::Change;
 use crate::sharing::state::{State, is_in_files};
 
+const MACHINE_ACCOUNTS: &str = "machine_accounts";
+
 pub(super) fn run(command: ConfigCommand, environment: &EnvVars) -> Result<(), CommandError> {
     let files = Files::open(Installation::new(environment))?;
     match command {
@@ -32,7 +35,11 @@ pub(super) fn run(command: ConfigCommand, environment: &EnvVars) -> Result<(), C
         ConfigCommand::Set { name, value } => {
             let setting = config::setting(&name)?;
             let value = if value == "-" { prompt::only_line("VALUE", Path::new("-"))? } else { value };
-            set(&files, setting, Some(&value), environment)
+            set(&files, setting, Some(&value), environment)?;
+            if setting.name == MACHINE_ACCOUNTS {
+                warn_about_missing_accounts(&files, setting, &value);
+            }
+            Ok(())
         }
         ConfigCommand::Unset { name } => set(&files, config::setting(&name)?, None, environment),
         ConfigCommand::Apply { yes } => apply(&files, yes),
@@ -135,6 +142,21 @@ fn set(
     readers_of(&edits, &after, files).into_iter().try_for_each(programs::renew)?;
     setup::refresh_join_file(&files.installation.file(""), environment)?;
     print_line(&format!("{name} is changed on this host."))
+}
+
+/// A machine account whose name is mistyped keeps the rights of a person.
+fn warn_about_missing_accounts(files: &Files, setting: &SettingSpec, value: &str) {
+    let file = files.settings().ok().and_then(|it| path_of(&files.installation, &it, "http_basic_user_file"));
+    let text = file.and_then(|file| apelora_text::read_file(&file, SIZE_MAX).ok());
+    let Some(accounts) = text.and_then(|text| user_file::parse(&text).ok()) else { return };
+    let names = config::usual_spelling(setting, value);
+    for name in
+        names.split(',').map(str::trim).filter(|name| !name.is_empty() && !accounts.contains_key(*name))
+    {
+        print_message(&printable(&format!(
+            "warning: no account is called '{name}'; separate several names with commas"
+        )));
+    }
 }
 
 /// Returns this host's edits after the person has confirmed them; `None` if there are none.

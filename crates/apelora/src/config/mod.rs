@@ -40,7 +40,7 @@ pub(crate) use gateway::GatewayOptions;
 pub(crate) use installed::{Installation, Loaded, load_for_database, load_installed, load_with_account};
 pub(crate) use login::{SavedAccount, SavedLogin};
 pub(crate) use policy::PolicyOptions;
-pub(crate) use resolve::{Configuration, Provenance, thousands_doubt, truth};
+pub(crate) use resolve::{Configuration, Provenance, thousands_doubt, truth, usual_spelling};
 pub(crate) use sample::sample;
 pub(crate) use server::{Reconcile, ServerOptions, ServerSettings};
 pub(crate) use setting::{BMC_SECRET_PREFIX, CONFIG_FILE_ENV, SettingSpec};

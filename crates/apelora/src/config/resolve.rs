@@ -10,7 +10,7 @@ use apelora_fencing::OpenEnum;
 use apelora_fencing::status::{SettingStatus, ValueSource};
 use apelora_store::DatabaseUrl;
 use apelora_text::{Position, look_alike};
-pub(crate) use spelling::{thousands_doubt, truth};
+pub(crate) use spelling::{thousands_doubt, truth, usual as usual_spelling};
 
 use super::error::UsageError;
 use super::setting::{BMC_SECRET_PREFIX, CONFIG_FILE_ENV, ENV_PREFIX, Exposure, SettingSpec};
@@ -167,11 +167,6 @@ impl RawValues {
                 let hint = suggestion(specs, &key, |s| s.name.to_owned());
                 UsageError::new(format_args!("{key} ({path_name}): no such setting; {hint}, or remove it"))
             })?;
-            // An empty list is what a setting without a default has anyway.
-            if setting.is_list() && setting.default().is_none() && value.as_array().is_some_and(Vec::is_empty)
-            {
-                continue;
-            }
             let given = toml_text(setting, value)
                 .map_err(|problem| UsageError::new(format_args!("{key} ({path_name}): {problem}")))?;
             let written =
@@ -194,7 +189,13 @@ impl RawValues {
 
     fn insert(&mut self, setting: &'static SettingSpec, given: String, origin: ValueSource) {
         self.doubts.remove(setting.name);
-        self.values.insert(setting.name, Value { text: spelling::usual(setting, &given), given, origin });
+        let text = spelling::usual(setting, &given);
+        // An empty list is what a setting without a default has anyway.
+        if text.is_empty() && given.contains('[') && setting.default().is_none() {
+            self.values.remove(setting.name);
+        } else {
+            self.values.insert(setting.name, Value { text, given, origin });
+        }
     }
 
     /// Returns the value of a setting, if there is one.
@@ -276,6 +277,7 @@ fn toml_text(setting: &SettingSpec, value: toml::Value) -> Result<String, &'stat
         toml::Value::String(text) => Ok(text),
         toml::Value::Integer(number) => Ok(number.to_string()),
         toml::Value::Boolean(flag) => Ok(u8::from(flag).to_string()),
+        toml::Value::Array(items) if setting.is_list() && items.is_empty() => Ok("[]".to_owned()),
         toml::Value::Array(items) if setting.is_list() => {
             let items = items.iter().map(toml::Value::as_str).collect::<Option<Vec<_>>>();
             items.map(|items| items.join(",")).ok_or("has an item that is no string; put each item in quotes")

@@ -259,6 +259,8 @@ fn values_are_read_in_their_usual_spellings() {
         ("machine_accounts = ['a b', 'c']", "a b,c"),
         ("machine_accounts = \"\"\"\n a,\n b\n c,\n\"\"\"", "a,b,c"),
         ("keystone_service_token_roles = []", ""),
+        (r#"machine_accounts = '["robot", "ci"]'"#, "robot,ci"),
+        ("machine_accounts = '[robot, ci,]'", "robot,ci"),
     ] {
         let loaded = load(&sources::<ServerOptions>(Some(line), &[], &[]));
         let value = loaded.map(|(_, provenance)| provenance.explicit[0].1.clone());
@@ -268,6 +270,7 @@ fn values_are_read_in_their_usual_spellings() {
     let (config, _) = load(&sources::<ServerOptions>(Some(file), &[], &[])).unwrap();
     assert_eq!(config.server.reconcile, super::Reconcile::Off);
     assert_eq!(config.log.log_format, super::LogFormat::Json);
+    assert!(load(&sources::<ServerOptions>(Some("machine_accounts = '[]'"), &[], &[])).is_ok());
     assert_eq!(text_of("keystone_password", " pw "), " pw ");
 }
 

@@ -149,7 +149,7 @@ impl Settings {
 
     /// Fails if the TOML file cannot be parsed. The other methods would take it for empty.
     pub(crate) fn check(&self) -> Result<(), String> {
-        DeTable::parse(&self.toml).map(drop).map_err(|error| {
+        DeTable::parse(&apelora_text::without_paste_marks(&self.toml)).map(drop).map_err(|error| {
             let position = Position::at(&self.toml, error.span().map_or(0, |span| span.start));
             format!("{}, {position}: {}; correct the TOML", NAMES[0], error.message())
         })
@@ -311,6 +311,11 @@ mod tests {
         let one = settings("database_url = 'sqlite://a.db'\nlog = 'warn'\nhost = 'a'\n", url, url);
         assert_eq!(one.items(), settings("log = \"warn\" # mine\n", url, url).items());
         assert_eq!(one.items().len(), 3);
+    }
+
+    #[test]
+    fn what_the_services_overlook_is_no_error() {
+        assert_eq!(settings("```toml\nlog =\u{a0}'info'\n```\n", "", "").check(), Ok(()));
     }
 
     #[test]

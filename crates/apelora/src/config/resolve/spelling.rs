@@ -6,7 +6,7 @@ use crate::config::setting::{Exposure, SettingSpec};
 use crate::human_time::parse_duration;
 
 /// Returns the usual spelling of `given`. What is not understood is left for the setting's parser to refuse.
-pub(super) fn usual(setting: &SettingSpec, given: &str) -> String {
+pub(crate) fn usual(setting: &SettingSpec, given: &str) -> String {
     // A space at the end of a password is a part of it.
     if setting.exposure == Exposure::Hidden {
         return given.to_owned();
@@ -64,8 +64,17 @@ fn address(text: &str, default: Option<&str>) -> Option<SocketAddr> {
     })
 }
 
-/// Joins the lines of a list, and drops a comma at the end of each.
+/// Joins the lines of a list, and drops a comma at the end of each. It may have TOML's brackets.
 fn list(text: &str) -> String {
+    if let Some(inner) = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        // A shell may have taken the quotes away.
+        let items = list(inner);
+        return items
+            .split(',')
+            .map(|item| item.trim().trim_matches(['"', '\'']))
+            .collect::<Vec<_>>()
+            .join(",");
+    }
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     lines.map(|line| line.strip_suffix(',').unwrap_or(line)).collect::<Vec<_>>().join(",")
 }
