@@ -111,7 +111,11 @@ impl RawValues {
                 }
                 continue;
             }
-            let setting = specs.iter().copied().find(|s| s.env() == name).ok_or_else(|| {
+            let setting = specs.iter().copied().find(|s| s.env() == name);
+            if setting.is_none() && is_service_link(&name, environment) {
+                continue;
+            }
+            let setting = setting.ok_or_else(|| {
                 let key = name[ENV_PREFIX.len()..].to_ascii_lowercase();
                 let hint = suggestion(specs, &key, SettingSpec::env);
                 UsageError::new(format_args!("{name} (environment): no such setting; {hint}, or unset it"))
@@ -263,6 +267,16 @@ impl RawValues {
             source: OpenEnum::Known(self.source(setting)),
         }
     }
+}
+
+/// Whether Kubernetes has set this variable, as it does for each Service: `NAME_SERVICE_HOST`, `NAME_PORT` and the like.
+fn is_service_link(name: &str, environment: &[(OsString, OsString)]) -> bool {
+    let mut services =
+        environment.iter().filter_map(|(other, _)| other.to_str()?.strip_suffix("_SERVICE_HOST"));
+    services.any(|service| {
+        let rest = name.strip_prefix(service).unwrap_or_default();
+        rest == "_SERVICE_HOST" || rest.starts_with("_SERVICE_PORT") || rest.starts_with("_PORT")
+    })
 }
 
 /// Whether a `#` precedes `position` in its line.

@@ -289,6 +289,17 @@ fn a_point_before_three_zeros_deletes_nothing_and_stops_no_service() {
     );
 }
 
+#[test]
+fn the_variables_of_a_kubernetes_service_are_no_settings() {
+    for service in ["APELORA", "APELORA_GATEWAY"] {
+        let names = ["SERVICE_HOST", "SERVICE_PORT_API", "PORT", "PORT_6386_TCP_ADDR"]
+            .map(|it| format!("{service}_{it}"));
+        let environment = names.each_ref().map(|name| (name.as_str(), "1"));
+        assert!(load(&sources::<ServerOptions>(None, &environment, &[])).is_ok());
+        assert!(load_error(None, &environment[2..], &[]).contains("no such setting"));
+    }
+}
+
 fn text_of(name: &str, given: &str) -> String {
     let setting = find(name).unwrap();
     let values = resolve::RawValues::new(&SETTINGS, None, &[], &[(setting, given.to_owned())]).unwrap();
