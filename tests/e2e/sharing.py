@@ -12,6 +12,7 @@ import itertools
 import json
 import os
 import random
+import re
 import signal
 import socket
 import ssl
@@ -142,6 +143,32 @@ class Changes(FourHosts):
         self.s2.refuses(["config", "apply", "--yes"], "apelora.toml, line")
         self.s2.run("config", "revert", "--yes")
         equal(self._wait_until_current(), version)
+
+    def undo(self):
+        """a wrong change is undone from a member while no server runs, and a repeat changes nothing"""
+        before = {name: self.s3.file(name).read_bytes() for name in ("users", "bmc.json")}
+        passwords, version = json.loads(self.s3.file("bmc-passwords.json").read_text()), settle(*self.all)
+        self.s2.write("bmc-passwords.json", json.dumps(dict.fromkeys(passwords, "wrong")), WORKER_ID)
+        self.s2.write("users", re.sub(r"(?m)^bob:.*\n", "", self.s2.file("users").read_text()))
+        self.s2.run("config", "apply", "--yes")
+        settle(*self.all)
+        for host in self.workers:
+            host.server.stop()
+        shown = self.s4.run("config", "undo", "--yes")
+        assert "adds the account bob" in shown and "changes the password APELORA_BMC_SECRET_S5" in shown, shown
+        equal([it for it in passwords.values() if it in shown], [])
+        undone = settle(*self.all)
+        equal({name: self.s3.file(name).read_bytes() for name in before}, before)
+        equal(json.loads(self.s3.file("bmc-passwords.json").read_text()), passwords)
+        assert f"--to {undone - 1}" in self.s4.run("config", "undo", "--yes")
+        self.s1.refuses(["config", "undo", "--to", "999", "--yes"], "has not kept version 999")
+        equal(settle(*self.all), undone)
+        kept = self.s1.root / f"var/lib/apelora-agent/earlier-{version}"
+        equal((kept.stat().st_uid, kept.stat().st_mode & 0o777), (0, 0o600))
+        equal((self.s1.json("config", "show")["kept"][0], self.s4.json("config", "show")["kept"]), (undone - 1, []))
+        for host in self.workers:
+            host.server.start()
+        self._wait_for_logins("bob", 200)
 
     def policy(self):
         """a new policy file is shared from any host, unless it is invalid"""
@@ -364,6 +391,9 @@ class Failures(FourHosts):
         """a removed host joins again as a member, and takes over the worker of another"""
         self.s4.run(*self.s4.joining(self.s1.token("s4")))
         assert not self.s4.worker.runs
+        # What a kill leaves of a file that was being written.
+        for name in ".earlier-1.new", ".proposal-x.new":
+            (self.s1.root / "var/lib/apelora-agent" / name).write_text(json.dumps(self.lab.bmc_passwords))
         assert "s4 runs a worker" in self.s2.run("host", "replace", "s1", "s4", "--yes")
         until(lambda: not self.s1.worker.runs and not knows(self.s1, self.lab.bmc_passwords.values()), "s1 gives up")
         self.s4.add_user("last")

@@ -177,6 +177,16 @@ impl Version {
         self.changed.get(key).copied().unwrap_or_default()
     }
 
+    /// The number of the version that last set or removed one of the parts that `is_meant`; 0 if none has.
+    pub fn last_change(&self, is_meant: impl Fn(&Key) -> bool) -> u64 {
+        self.changed
+            .iter()
+            .filter(|(key, _)| is_meant(key))
+            .map(|(_, number)| *number)
+            .max()
+            .unwrap_or_default()
+    }
+
     /// Returns the copy for a host that may see only some parts.
     #[must_use]
     pub fn restricted(&self, is_kept: impl Fn(&Key) -> bool) -> Self {

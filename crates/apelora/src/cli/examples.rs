@@ -34,6 +34,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("After an upgrade, on the host with the right files", "config share"),
     ("Go back to the default", "config unset bmc_boot_secs"),
     ("Drop this host's edits", "config revert"),
+    ("Take the latest change back on all hosts", "config undo"),
     ("With certificates that Apelora makes", "https enable"),
     ("With your own", "https enable --cert site.crt --key site.key"),
     ("Go back to the loopback address", "https disable"),

@@ -90,6 +90,17 @@ pub(crate) enum ConfigCommand {
         #[arg(long, short)]
         yes: bool,
     },
+    /// Return all hosts to the settings, files, accounts and passwords from before the latest change.
+    ///
+    /// The hosts, the database, HTTPS and the network lease stay as they are. No server needs to run.
+    Undo {
+        /// The version to return to. `config show` on a worker's host lists them
+        #[arg(long, value_name = "VERSION")]
+        to: Option<u64>,
+        /// Do not ask
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Begin to share this host's configuration, in an installation that was set up by hand or by join files.
     Share {
         /// Address at which the other hosts reach this one's agent [default: the one that faces the cluster, port 7385]

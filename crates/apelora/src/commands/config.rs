@@ -25,6 +25,7 @@ use crate::sharing::install::{Install, readers_of};
 use crate::sharing::link::Agents;
 use crate::sharing::protocol::Change;
 use crate::sharing::state::{State, is_in_files};
+use crate::sharing::undo::number_before;
 
 const MACHINE_ACCOUNTS: &str = "machine_accounts";
 
@@ -44,6 +45,7 @@ pub(super) fn run(command: ConfigCommand, environment: &EnvVars) -> Result<(), C
         ConfigCommand::Unset { name } => set(&files, config::setting(&name)?, None, environment),
         ConfigCommand::Apply { yes } => apply(&files, yes),
         ConfigCommand::Revert { yes } => revert(&files, yes),
+        ConfigCommand::Undo { to, yes } => undo(&files, to, yes),
         ConfigCommand::Share { address, yes } => {
             setup::share(&SetupArgs { yes, address, ..SetupArgs::default() }, environment)
         }
@@ -74,6 +76,10 @@ fn show(files: &Files, format: Format) -> Result<(), CommandError> {
             value.as_ref().map(|value| format!(" = {value}")).unwrap_or_default()
         )
     }));
+    let kept = State(files).earlier_numbers();
+    let numbers = kept.iter().map(u64::to_string).reduce(|all, number| format!("{all}, {number}"));
+    lines
+        .extend(numbers.map(|all| format!("For `apelora config undo`, this host keeps the versions {all}.")));
     lines.extend((!edits.is_empty()).then(|| format!("An edit of this host's files {}.", edits.join("; "))));
     let text: Vec<_> = lines.iter().map(|line| printable(line)).collect();
     let parts: Vec<_> = parts
@@ -83,7 +89,7 @@ fn show(files: &Files, format: Format) -> Result<(), CommandError> {
     print(
         format,
         &text.join("\n"),
-        &json!({"host": joined.name, "version": joined.version.number, "parts": parts, "edits": edits}),
+        &json!({"host": joined.name, "version": joined.version.number, "parts": parts, "edits": edits, "kept": kept}),
     )
 }
 
@@ -189,6 +195,34 @@ fn apply(files: &Files, is_confirmed: bool) -> Result<(), CommandError> {
     let unseen: Edits = unseen.map(|key| (key.clone(), None)).collect();
     let expected = &with_edits(now.version.items(), &edits);
     Install { joined: &now, edits: &unseen, expected, restarts: false }.run(files).map(drop)
+}
+
+fn undo(files: &Files, to: Option<u64>, is_confirmed: bool) -> Result<(), CommandError> {
+    Agents::refresh_own(files)?;
+    let (state, joined) = (State(files), State(files).required()?);
+    let (agents, current) = (Agents::new(files, &joined)?, joined.version.number);
+    let changes_of = |number| agents.change(Change::Undo(number), true).map(|trial| trial.changes);
+    let before = number_before(&joined.version);
+    // A repeat, as after a lost answer, must not bring the wrong change back.
+    let repeated = state.latest_undo().filter(|(from, _)| to.is_none() && before == Some(*from));
+    if let Some((from, number)) = repeated
+        && changes_of(number)?.is_empty()
+    {
+        return print_line(&format!(
+            "The latest change was the return to version {number}. `apelora config undo --to {from}` takes that back."
+        ));
+    }
+    let Some(number) = to.or(before).filter(|number| *number != current) else {
+        return print_line("No change needs to be undone.");
+    };
+    let changes = changes_of(number)?;
+    if changes.is_empty() {
+        return print_line("Nothing needs to be changed.");
+    }
+    print_line(&printable(&format!("All hosts return to version {number}, which {}.", changes.join("; "))))?;
+    setup::confirm(is_confirmed)?;
+    state.set_latest_undo(current, number)?;
+    print_line(&agents.change(Change::Undo(number), false)?.sentence())
 }
 
 /// Takes the lines out of `apelora.toml` that are no TOML, so that the rest can be compared.

@@ -81,6 +81,7 @@ pub(super) fn changed(
             network_lease::check_step(network_lease::roster_of(version)?.as_ref(), &after)?;
             return Ok(with_edits(version.items(), &[(Key::NetworkLease, Some(text.clone()))].into()));
         }
+        Change::Undo(_) => return Err("an undo needs a kept version".to_owned()),
         Change::Remove { names, gone } => {
             for name in names {
                 // A member that has never joined has only its BMC entry.
@@ -114,12 +115,17 @@ fn with_roster(version: &Version, roster: &Roster, gone: &[String], installation
     for name in gone {
         forget_bmc(&mut items, name, installation);
     }
+    renew_incus_url(&mut items, &before, roster);
+    items
+}
+
+/// Puts other members in place of those that were hosts `before`.
+pub(super) fn renew_incus_url(items: &mut Items, before: &Roster, roster: &Roster) {
     let key = Key::Setting("incus_url".to_owned());
     if let Some(text) = items.get(&key).and_then(|value| serde_json::from_str::<String>(value).ok()) {
         let urls: Vec<_> = text.split(',').map(str::to_owned).collect();
-        items.insert(key, json!(roster.renew_urls(&before, &urls).join(",")).to_string());
+        items.insert(key, json!(roster.renew_urls(before, &urls).join(",")).to_string());
     }
-    items
 }
 
 /// Removes a member's entry from the map, with the passwords that no other entry uses. Returns `None` if it has none.

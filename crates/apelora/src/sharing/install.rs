@@ -44,9 +44,8 @@ impl Install<'_> {
         let state = State(files);
         let _lock = state.lock()?;
         let new = &self.joined.version;
-        if state.joined()?.is_some_and(|old| {
-            old.version.installation == new.installation && old.version.number > new.number
-        }) {
+        let old = state.joined()?.map(|old| old.version);
+        if old.as_ref().is_some_and(|old| old.installation == new.installation && old.number > new.number) {
             return Err(CommandError::escaped("a newer version was installed just now; repeat the command"));
         }
         let local = Snapshot::read(files)?;
@@ -64,6 +63,10 @@ impl Install<'_> {
         }
         let last = state.stage_joined(self.joined)?;
         let roster = network_lease::stage(files, self.joined)?;
+        match old.filter(|_| self.joined.role() == Some(Role::Worker)) {
+            Some(old) => state.keep_earlier(&old, new)?,
+            None => state.drop_earlier(0)?,
+        }
         staged.into_iter().try_for_each(Staged::commit)?;
         removals.iter().try_for_each(|path| optional(fs::remove_file(path)).map(drop).map_err(at(path)))?;
         if self.restarts {

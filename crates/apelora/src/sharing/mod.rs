@@ -29,4 +29,5 @@ pub(crate) mod network_lease;
 pub(crate) mod protocol;
 pub(crate) mod root_login;
 pub(crate) mod state;
+pub(crate) mod undo;
 mod view;

@@ -67,6 +67,8 @@ pub(crate) enum Change {
     Promote(String),
     /// Takes the network lease one step further, to the roster with this text.
     NetworkLease(String),
+    /// Returns to the settings, files and passwords of the version with this number.
+    Undo(u64),
 }
 
 #[derive(Clone, Serialize, Deserialize)]

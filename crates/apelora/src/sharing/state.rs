@@ -21,8 +21,9 @@ const IDENTITY: &str = "identity.pem";
 const CONFIGURATION: &str = "configuration.json";
 const INSTALLED: &str = "installed.json";
 const INVITATIONS: &str = "invitations.json";
-const PROPOSAL: &str = "proposal-";
+pub(super) const PROPOSAL: &str = "proposal-";
 const USED_TOKEN: &str = "used-token.json";
+const UNDO: &str = "undo.json";
 const UNFINISHED_ROLE: &str = "unfinished-role.json";
 
 /// This host's name, and the version that its files have.
@@ -50,7 +51,7 @@ pub(crate) enum Finisher {
 /// The folder. Only root may read its files, except for [`Installed`].
 pub(crate) struct State<'a>(pub(crate) &'a Files);
 
-fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CommandError> {
+pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CommandError> {
     // The parser's message could quote a secret.
     let parse = |json: Vec<u8>| serde_json::from_slice(&json).map_err(|_| io::Error::other("it is damaged"));
     optional(fs::read(path).and_then(parse)).map_err(at(path))
@@ -127,7 +128,7 @@ impl State<'_> {
         self.0.stage(&self.path(name), &serde_json::to_vec(value).map_err(io::Error::from)?, readers)
     }
 
-    fn write(&self, name: &str, value: &impl Serialize) -> Result<(), CommandError> {
+    pub(super) fn write(&self, name: &str, value: &impl Serialize) -> Result<(), CommandError> {
         self.stage(name, value, Readers::Nobody)?.commit().map_err(at(&self.path(name)))
     }
 
@@ -210,6 +211,14 @@ impl State<'_> {
         }
     }
 
+    /// Deletes what killed agents have left of the files whose names begin with `start`. None may be in the making.
+    pub(super) fn drop_unfinished(&self, start: &str) -> Result<(), CommandError> {
+        let (folder, hidden) = (self.path(""), format!(".{start}"));
+        let entries = fs::read_dir(&folder).into_iter().flatten().flatten();
+        let mut left = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&hidden));
+        left.try_for_each(|entry| optional(fs::remove_file(entry.path())).map(drop)).map_err(at(&folder))
+    }
+
     fn proposals(&self) -> impl Iterator<Item = (PathBuf, Proposal)> {
         let entries = fs::read_dir(self.path("")).into_iter().flatten().flatten();
         let entries = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(PROPOSAL));
@@ -223,6 +232,15 @@ impl State<'_> {
 
     pub(crate) fn set_used(&self, token: &Token) -> Result<(), CommandError> {
         self.write(USED_TOKEN, &Invitation::digest_of(&token.secret))
+    }
+
+    /// The version from which this host's latest undo began, and the one to which it was to return.
+    pub(crate) fn latest_undo(&self) -> Option<(u64, u64)> {
+        read(&self.path(UNDO)).ok().flatten()
+    }
+
+    pub(crate) fn set_latest_undo(&self, from: u64, to: u64) -> Result<(), CommandError> {
+        self.write(UNDO, &(from, to))
     }
 
     pub(crate) fn finisher(&self) -> Option<Finisher> {

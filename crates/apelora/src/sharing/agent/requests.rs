@@ -19,7 +19,7 @@ use crate::local::mariadb;
 use crate::sharing::link::SHORT;
 use crate::sharing::protocol::{Change, Changed, MESSAGE_MAX, Refusal, Request, receive, send};
 use crate::sharing::state::database_of;
-use crate::sharing::{changes, view};
+use crate::sharing::{changes, undo, view};
 use crate::system;
 
 /// How many connections may wait for their handshake and their request at once.
@@ -124,7 +124,17 @@ impl Agent {
                 self.check_mariadb(new, series).await?;
             }
         }
-        let wanted = |version: &_| changes::changed(version, change, &self.files.installation);
+        let earlier = match change {
+            // Another host may have kept it.
+            Change::Undo(number) => {
+                Some(self.state().earlier(*number, &joined.version).map_err(Refusal::NotHere)?)
+            }
+            _ => None,
+        };
+        let wanted = |version: &_| match &earlier {
+            Some(earlier) => Ok(undo::returned(version, earlier)),
+            None => changes::changed(version, change, &self.files.installation),
+        };
         let order = Order { by, base, is_adopted: false, wanted: &wanted };
         if is_trial {
             let next = self.prepare(&order, &joined.version, joined.version.number)?;

@@ -14,7 +14,7 @@ use crate::commands::refresh_join_file;
 use crate::local::programs::{self, SERVER, WORKER};
 use crate::local::snapshot::Snapshot;
 use crate::sharing::install::Install;
-use crate::sharing::state::{Finisher, Joined};
+use crate::sharing::state::{Finisher, Joined, PROPOSAL};
 
 impl Agent {
     /// Installs `version`, unless the host has moved on from `known`.
@@ -76,6 +76,7 @@ impl Agent {
             .filter(|path| is_copy(&path.file_name().unwrap_or_default().to_string_lossy()));
         copies.into_iter().try_for_each(fs::remove_file)?;
         self.state().drop_proposals(u64::MAX);
+        self.state().drop_unfinished(PROPOSAL)?;
         self.state().set_finisher(None)
     }
 }
