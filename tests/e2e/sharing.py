@@ -144,6 +144,20 @@ class Changes(FourHosts):
         self.s2.run("config", "revert", "--yes")
         equal(self._wait_until_current(), version)
 
+    def slips(self):
+        """config apply refuses lost passwords, a mistyped database and a number that may be a thousand"""
+        version, url = settle(*self.all), self.s2.file("worker.env").read_text().strip().partition("=")[2]
+        slips = {
+            "would lack its password": self.s2.file("bmc-passwords.json").unlink,
+            "with the new database_url": lambda: self.s2.write("server.env", f"APELORA_DATABASE_URL={url}x\n"),
+            "may mean 1 or 1000": lambda: self.s2.append("apelora.toml", "audit_min_days = 1.000\n"),
+        }
+        for cause, slip in slips.items():
+            slip()
+            self.s2.refuses(["config", "apply", "--yes"], cause)
+            self.s2.run("config", "revert", "--yes")
+        equal(self._wait_until_current(), version)
+
     def undo(self):
         """a wrong change is undone from a member while no server runs, and a repeat changes nothing"""
         before = {name: self.s3.file(name).read_bytes() for name in ("users", "bmc.json")}

@@ -6,16 +6,17 @@ use std::process::Command;
 use apelora_fencing::bmc_map::{BmcMap, SecretName};
 use apelora_server::user_file;
 use apelora_sharing::{Database, Edits, Host, Items, Key, Role, edits_between};
+use apelora_worker::secret::PASSWORDS_FILE;
 
 use super::draft::Scratch;
 use super::state::{database_of, is_in_files, new_identity};
 use super::{https, network_lease};
 use crate::command_error::CommandError;
-use crate::config;
+use crate::config::{self, Installation};
 use crate::local::files::{Files, Readers};
 use crate::local::programs;
 use crate::local::settings::{NAMES, Settings};
-use crate::local::snapshot::{content, file_key, files_left_out, is_local_mariadb, path_of};
+use crate::local::snapshot::{content, file_key, files_left_out, is_local_mariadb, map_file, path_of};
 
 /// Checks what differs between two whole configurations. A fault that `before` has too blocks no other change.
 pub(crate) fn check(files: &Files, before: &Items, after: &Items) -> Result<(), CommandError> {
@@ -51,6 +52,21 @@ pub(crate) fn check(files: &Files, before: &Items, after: &Items) -> Result<(), 
         }
     }
     let has_others = before.keys().filter(|key| matches!(key, Key::Host(_))).count() > 1;
+    // A site whose map lacks a password already may give them to the worker in another way.
+    if has_others
+        && missing_password(installation, before).is_none()
+        && let Some((member, name)) = missing_password(installation, after)
+    {
+        return Err(CommandError::usage(format_args!(
+            "the BMC of {member} would lack its password {name}. Put that into {PASSWORDS_FILE}, or get the files back with \
+             `apelora config revert`"
+        )));
+    }
+    for (key, value) in edits.iter().filter(|(key, _)| has_others && matches!(key, Key::Setting(_))) {
+        if let Some(doubt) = value.as_deref().and_then(config::thousands_doubt) {
+            return Err(invalid(key, &doubt));
+        }
+    }
     let known = files_left_out(installation, before);
     let is_missing = |path: &&std::path::PathBuf| !known.contains(path);
     if let Some(path) = files_left_out(installation, after).iter().find(is_missing).filter(|_| has_others) {
@@ -65,6 +81,17 @@ pub(crate) fn check(files: &Files, before: &Items, after: &Items) -> Result<(), 
         _ => matches!(key, Key::Setting(_) | Key::ServerVariable(_) | Key::WorkerVariable(_) | Key::Https),
     };
     if edits.keys().any(needs_loading) { check_settings(files, &settings, after) } else { Ok(()) }
+}
+
+/// Finds a member of the BMC map whose password is not among `items`, and that password's name.
+fn missing_password(installation: &Installation, items: &Items) -> Option<(String, String)> {
+    let map = BmcMap::parse(&map_file(installation, items)?.1, &[]).ok()?;
+    let has = |name: &str| {
+        [Key::Password, Key::WorkerVariable].iter().any(|key| items.contains_key(&key(name.to_owned())))
+    };
+    map.iter().find_map(|(member, entry)| {
+        Some((member.to_string(), entry.secrets().find(|it| !has(it.as_str()))?.as_str().to_owned()))
+    })
 }
 
 /// Returns this host's settings as they are after `edits`.

@@ -3,7 +3,7 @@
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use apelora_sharing::{Key, Shared};
+use apelora_sharing::{Items, Key, Shared, Version};
 use apelora_store::{DatabaseUrl, Engine, Store, StoreConfig};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
@@ -19,11 +19,13 @@ use crate::system::single_thread_runtime;
 /// The time limit of an ordinary statement, with its connection.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(4);
 
+/// The connections, with the URL that they were made for.
+type Connections = Arc<Mutex<Option<(String, Store)>>>;
+
 pub(super) struct Database {
     installation: Installation,
     thread: Handle,
-    /// The connections, with the URL that they were made for.
-    open: Arc<Mutex<Option<(String, Store)>>>,
+    open: Connections,
 }
 
 impl Database {
@@ -66,7 +68,21 @@ impl Database {
         E: std::error::Error + Send + 'static,
         F: Future<Output = Result<T, E>> + Send,
     {
-        let (text, open) = (self.url()?, Arc::clone(&self.open));
+        self.run_at(self.url()?, Arc::clone(&self.open), limit, job).await
+    }
+
+    async fn run_at<T, E, F>(
+        &self,
+        text: String,
+        open: Connections,
+        limit: Duration,
+        job: impl FnOnce(Store) -> F + Send + 'static,
+    ) -> Result<T, Refusal>
+    where
+        T: Send + 'static,
+        E: std::error::Error + Send + 'static,
+        F: Future<Output = Result<T, E>> + Send,
+    {
         let url = DatabaseUrl::parse(&text).map_err(CommandError::from)?;
         let work = async move {
             // A file is not kept open, so that a person can replace it once the services are stopped.
@@ -96,6 +112,36 @@ impl Database {
         if let Some((_, store)) = self.open.lock().await.take() {
             self.thread.spawn(async move { store.close().await });
         }
+    }
+
+    /// Refuses parts that lead a service to another database, unless that has this installation's data.
+    pub(super) async fn check_move(&self, version: &Version, after: &Items) -> Result<(), Refusal> {
+        let urls = |items: &Items| {
+            let of_file = Settings { toml: Settings::of(items).toml, ..Settings::default() }.database_url();
+            let own = [Key::ServerVariable, Key::WorkerVariable]
+                .map(|key| items.get(&key(variable_name(DATABASE_URL))));
+            own.map(|own| own.unwrap_or(&of_file).clone())
+        };
+        // A new password may be set here before the database has it.
+        let shown = |url: &String| DatabaseUrl::parse(url).ok().map(|url| url.to_string());
+        let known = urls(version.items()).each_ref().map(shown);
+        for url in urls(after).into_iter().filter(|url| !known.contains(&shown(url)) && !is_sqlite(url)) {
+            let read = async |store: Store| {
+                let shared = store.shared_configuration().await;
+                store.close().await;
+                shared
+            };
+            let cause = match self.run_at(url, Connections::default(), TIMEOUT, read).await {
+                Ok(Some(shared)) if shared.head.installation == version.installation => continue,
+                Ok(_) => "the database lacks this installation's holds and locks".to_owned(),
+                Err(error) => error.to_string(),
+            };
+            return Err(Refusal::Final(format!(
+                "nothing was changed: with the new database_url, {cause}. Take the edit back with `apelora config revert`, or \
+                 see 'Move to another database' in databases.md"
+            )));
+        }
+        Ok(())
     }
 
     pub(super) async fn shared(&self) -> Result<Option<Shared>, Refusal> {

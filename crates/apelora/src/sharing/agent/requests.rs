@@ -5,7 +5,7 @@ use std::sync::Arc;
 use apelora_client::api::ShutdownLock;
 use apelora_http::{BoxIo, mutual};
 use apelora_maintenance::Authority;
-use apelora_sharing::{Database, Host, HostKey, Role};
+use apelora_sharing::{Database, Host, HostKey, Role, with_edits};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -123,6 +123,9 @@ impl Agent {
             if database_of(joined.version.items()) == Database::Replicated {
                 self.check_mariadb(new, series).await?;
             }
+        }
+        if let Change::Edits(edits) = change {
+            self.database.check_move(&joined.version, &with_edits(joined.version.items(), edits)).await?;
         }
         let earlier = match change {
             // Another host may have kept it.
