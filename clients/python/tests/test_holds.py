@@ -242,6 +242,7 @@ def test_a_window_is_moved_by_its_author(anna: Operator, ben: Operator) -> None:
     assert {row["Node"]: (row["From"], row["Until"]) for row in anna("list", "--planned")} == {
         node: ("2090-01-14T21:00:00+00:00", f"2090-01-15T0{hour}:00:00+00:00") for node, hour in (("n1", 3), ("n2", 1))
     }
+    assert anna.change("move", "n1", "n2", "--until", "+2h", code=1) == ["refused", "refused"]
     # A time of day that has just passed is refused for another reason, before any node is read.
     later = datetime.datetime.now(datetime.UTC) + datetime.timedelta(hours=3)
     for start in ("2020-01-14T21:00Z", "1d", f"{later:%H:%M} UTC"):

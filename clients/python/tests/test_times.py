@@ -89,6 +89,16 @@ def test_a_start_that_has_just_passed_is_refused_with_both_readings() -> None:
     assert readings("Fri 22:00", "Sun 22:00")[0] == ["01-08 21:00", "01-10 21:00"]
 
 
+def test_a_moved_weekday_or_an_end_with_a_plus_has_two_readings() -> None:
+    later = NOW + datetime.timedelta(weeks=3)
+    doubt = times.doubt_about_start("Sun 22:00", NOW, later) or ""
+    assert "2027-01-10T22:00" in doubt and "2027-01-31T22:00" in doubt
+    assert times.doubt_about_start("Sun 22:00", NOW, NOW + datetime.timedelta(hours=9)) is None
+    doubt = times.doubt_about_end("+1d", NOW, later) or ""
+    assert "2027-01-10T" in doubt and "2027-01-31T" in doubt
+    assert times.doubt_about_end("1d", NOW, later) is None
+
+
 @pytest.mark.parametrize(
     ("start", "end", "local"),
     [

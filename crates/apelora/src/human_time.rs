@@ -197,13 +197,18 @@ fn find_date(
         Some("yesterday") => today.yesterday().ok(),
         Some("today") => Some(today),
         Some("tomorrow") => today.tomorrow().ok(),
-        Some(day) => match WEEKDAYS.iter().position(|name| day.len() >= 3 && name.starts_with(day)) {
+        Some(day) => match weekday(day) {
             Some(index) => {
                 dates.find(|date| usize::try_from(date.weekday().to_monday_zero_offset()) == Ok(index))
             }
             None => parse_date(day),
         },
     }
+}
+
+/// Reads a weekday, of which three letters are enough. Monday is 0.
+fn weekday(word: &str) -> Option<usize> {
+    WEEKDAYS.iter().position(|name| word.len() >= 3 && name.starts_with(&word.to_lowercase()))
 }
 
 /// Parses `2026-11-30`, `2026/11/30` or `30.11.2026`. In `11/12/2026`, countries differ on which is the month.

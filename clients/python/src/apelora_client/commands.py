@@ -320,7 +320,13 @@ class AddMaintenance(ChangeMaintenance):
         _refuse_empty(args, "ref")
         # Once, so that all nodes get the same times.
         now = _now()
-        starts_at, until = _period(args, now)
+        try:
+            starts_at, until = times.period(args.starts_at, args.until, now)
+        except ValueError as why:
+            if sys.stdin.isatty() or not isinstance(why, times.JustPassedError):
+                raise exceptions.CommandError(str(why)) from why
+            self.log.warning("--from has no date, and has just passed, so it means the next such time")
+            starts_at, until = why.next_time
         extra = utils.key_value_pairs_to_dict(args.extra)
         args.wanted = Wanted(args.type, args.reason or None, extra, args.ref, starts_at, until)
         if problem := args.wanted.problem(now):
@@ -429,6 +435,9 @@ class MoveMaintenance(ChangeMaintenance):
                     and args.starts_at
                     and times.doubt_about_start(args.starts_at, args.now, start)
                 ):
+                    return Outcome(REFUSED, [window.id], doubt)
+                end = None if args.starts_at else times.read(window.until)
+                if doubt := end and args.until and times.doubt_about_end(args.until, start, end):
                     return Outcome(REFUSED, [window.id], doubt)
                 period = _period(args, args.now, start)
                 if args.dry_run:

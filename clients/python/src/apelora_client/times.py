@@ -17,6 +17,14 @@ JUST_PASSED = datetime.timedelta(hours=1)
 DAY = datetime.timedelta(days=1)
 
 
+class JustPassedError(ValueError):
+    """A start without a date has only just passed. ``next_time`` has its next occurrence."""
+
+    def __init__(self, message: str, next_time: "Period") -> None:
+        super().__init__(message)
+        self.next_time = next_time
+
+
 class Period(NamedTuple):
     """The start and the end of a hold."""
 
@@ -66,27 +74,43 @@ def period(start: str | None, end: str | None, now: datetime.datetime, base: dat
         is_next_week = found.start - now > 2 * DAY
         earlier = reading(now - (DAY if end and is_next_week else JUST_PASSED), None)
         if earlier.start != found.start and not (earlier.end and earlier.end <= now):
-            raise ValueError(
+            raise JustPassedError(
                 f"--from has no date, and has just passed. {advice}\n"
-                f"  at once: {earlier.options(zone)}\n  next time: {found.options(zone)}"
+                f"  at once: {earlier.options(zone)}\n  next time: {found.options(zone)}",
+                found,
             )
     return found
 
 
 def doubt_about_start(text: str, now: datetime.datetime, old: datetime.datetime) -> str | None:
     """Return both readings of a new start that could also count from a window's ``old`` one."""
-    if duration(text) is None and not re.match(r"[0-9]{1,2}:", text):
+    if duration(text) is not None:
+        base = old
+    elif re.match(r"[0-9]{1,2}:", text):
+        base = old - DAY / 2
+    elif text.lower().startswith(tuple(day[:3] for day in WEEKDAYS)):
+        base = old - 3.5 * DAY
+    else:
         return None
-    first, second = moment(text, now), moment(text, now, old if duration(text) else old - DAY / 2)
+    first, second = moment(text, now), moment(text, now, base)
     if first == second or second <= now:
         return None
     options = [Period(time, None).options(None) for time in (first, second)]
-    return f"--from has no day. Give {options[0]} (from now), or {options[1]} (from the old start)"
+    return f"--from has no date. Give {options[0]} (from now), or {options[1]} (from the old start)"
+
+
+def doubt_about_end(text: str, start: datetime.datetime, old: datetime.datetime) -> str | None:
+    """Return both readings of a new end such as ``+2h``: from the window's ``start``, and from its ``old`` end."""
+    length = duration(text)
+    if length is None or not text.startswith("+"):
+        return None
+    options = [Period(None, base + length).options(None) for base in (start, old)]
+    return f"--until has no date. Give {options[0]} (from the start, or now), or {options[1]} (from the old end)"
 
 
 def duration(text: str) -> datetime.timedelta | None:
     """Return a duration such as ``2h`` or ``1h30m``, or ``None`` if the text is none."""
-    if not re.fullmatch(r"([0-9]+[smhdw])+", text):
+    if not re.fullmatch(r"\+?([0-9]+[smhdw])+", text):
         return None
     return datetime.timedelta(seconds=sum(int(n) * UNITS[unit] for n, unit in re.findall("([0-9]+)(.)", text)))
 

@@ -46,6 +46,14 @@ pub(super) fn run(args: MaintenanceAddArgs, environment: EnvVars) -> Result<(), 
     // Times are resolved once, so that all nodes get the same.
     let period = context.period(args.from.as_deref(), args.until.as_deref(), context.now);
     let period = period.map_err(CommandError::usage)?;
+    if let Err(doubt) = context.check_passed_start(args.from.as_deref(), args.until.as_deref(), period) {
+        if std::io::IsTerminal::is_terminal(&std::io::stdin()) {
+            return Err(CommandError::usage(doubt));
+        }
+        crate::output::print_message(
+            "warning: --from has no date, and has just passed, so it means the next such time",
+        );
+    }
     let request = request(&args, period)?;
     let MaintenanceAddArgs { nodes, selection, dry_run, common, .. } = args;
     let (client, format) = api_client::create(common, environment)?;

@@ -35,7 +35,9 @@ struct Move {
 pub(super) fn run(args: MaintenanceMoveArgs, environment: EnvVars) -> Result<(), CommandError> {
     let MaintenanceMoveArgs { mut nodes, selection, reference, window, from, until, dry_run, common } = args;
     let context = system::time_context();
-    context.period(from.as_deref(), until.as_deref(), context.now).map_err(CommandError::usage)?;
+    let period =
+        context.period(from.as_deref(), until.as_deref(), context.now).map_err(CommandError::usage)?;
+    context.check_passed_start(from.as_deref(), until.as_deref(), period).map_err(CommandError::usage)?;
     let change = Move { reference, window, from, until, dry_run, context, shown: Cell::default() };
     let (client, format) = api_client::create(common, environment)?;
     api_client::block_on(client.require_maintenance_1_1("windows"))?;
@@ -131,6 +133,10 @@ impl Move {
         let start = window.from().and_then(parse_iso).unwrap_or(self.context.now).max(self.context.now);
         if let Some(from) = self.from.as_deref().filter(|_| window.is_planned()) {
             self.context.check_new_start(from, start)?;
+        }
+        if let (None, Some(until), Some(old)) = (&self.from, &self.until, window.until().and_then(parse_iso))
+        {
+            self.context.check_new_end(until, start, old)?;
         }
         let Period { from, until } =
             self.context.period(self.from.as_deref(), self.until.as_deref(), start)?;

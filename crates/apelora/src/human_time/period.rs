@@ -6,7 +6,7 @@ use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
 use time::{Duration, PrimitiveDateTime};
 
-use super::{Direction, TimeContext, as_iso, named_zone, parse_duration, parse_time_of_day};
+use super::{Direction, TimeContext, as_iso, named_zone, parse_duration, parse_time_of_day, weekday};
 
 /// For this long after a time of day, a start without a date may still mean it.
 const JUST_PASSED: Duration = Duration::HOUR;
@@ -30,18 +30,13 @@ impl TimeContext {
         start: PrimitiveDateTime,
     ) -> Result<Period, String> {
         let period = self.read(from, until, start)?;
-        let named = [from, until].into_iter().flatten().find_map(zone_in);
-        let other = Self { now: self.now, local: named.or_else(|| self.local.clone()) };
+        let other = self.in_zone_of(from, until);
         if let Some(second) = other.read(from, until, start).ok().filter(|second| *second != period) {
             let readings = [
                 ("the other in local time", self.options(period)),
                 ("both in that zone", other.options(second)),
             ];
             return Err(two_readings("only one of --from and --until has a zone", readings));
-        }
-        if let Some(earlier) = from.and_then(|from| self.just_passed(from, until, period)) {
-            let readings = [("at once", other.options(earlier)), ("next time", other.options(period))];
-            return Err(two_readings("--from has no date, and has just passed", readings));
         }
         for (name, bound) in [("--from", period.from), ("now", Some(self.now))] {
             if let Some((until, bound)) = period.until.zip(bound).filter(|(until, bound)| until <= bound) {
@@ -52,13 +47,53 @@ impl TimeContext {
         Ok(period)
     }
 
-    /// Refuses a new start that could also be meant relative to the window's `old` one: a duration, or a time of day.
+    /// Refuses a start without a date that has only just passed. `period` has the next such time.
+    pub(crate) fn check_passed_start(
+        &self,
+        from: Option<&str>,
+        until: Option<&str>,
+        period: Period,
+    ) -> Result<(), String> {
+        let Some(earlier) = from.and_then(|from| self.just_passed(from, until, period)) else {
+            return Ok(());
+        };
+        let named = self.in_zone_of(from, until);
+        let readings = [("at once", named.options(earlier)), ("next time", named.options(period))];
+        Err(two_readings("--from has no date, and has just passed", readings))
+    }
+
+    /// Refuses a new end such as `+2h`, which could count from the window's `start` or from its `old` end.
+    pub(crate) fn check_new_end(
+        &self,
+        until: &str,
+        start: PrimitiveDateTime,
+        old: PrimitiveDateTime,
+    ) -> Result<(), String> {
+        let Some(Ok(duration)) = until.trim().strip_prefix('+').map(parse_duration) else { return Ok(()) };
+        let options =
+            |base: PrimitiveDateTime| self.options(Period { from: None, until: base.checked_add(duration) });
+        let first = if start > self.now { "from the start" } else { "from now" };
+        Err(two_readings(
+            "--until has no date",
+            [(first, options(start)), ("from the old end", options(old))],
+        ))
+    }
+
+    /// The same context in the zone that one of the times names, if one does.
+    fn in_zone_of(&self, from: Option<&str>, until: Option<&str>) -> Self {
+        let named = [from, until].into_iter().flatten().find_map(zone_in);
+        Self { now: self.now, local: named.or_else(|| self.local.clone()) }
+    }
+
+    /// Refuses a new start that could also be meant relative to the window's `old` one: a duration, a time of day or a
+    /// weekday.
     pub(crate) fn check_new_start(&self, from: &str, old: PrimitiveDateTime) -> Result<(), String> {
         let second = match (parse_duration(from.trim_start_matches('+')), from.split_whitespace().next()) {
             (Ok(duration), _) => old.checked_add(duration),
             (_, Some(word)) if parse_time_of_day(word).is_some() => {
                 self.parse(from, old - Duration::hours(12)).ok()
             }
+            (_, Some(word)) if weekday(word).is_some() => self.parse(from, old - Duration::WEEK / 2).ok(),
             _ => None,
         };
         let first = self.parse(from, self.now).ok();
@@ -67,7 +102,7 @@ impl TimeContext {
         }
         let options = |from| self.options(Period { from, until: None });
         Err(two_readings(
-            "--from has no day",
+            "--from has no date",
             [("from now", options(first)), ("from the old start", options(second))],
         ))
     }
@@ -148,7 +183,8 @@ mod tests {
     }
 
     fn period(from: &str, until: &str) -> Result<Period, String> {
-        context().period(Some(from), Some(until), NOW)
+        let period = context().period(Some(from), Some(until), NOW)?;
+        context().check_passed_start(Some(from), Some(until), period).map(|()| period)
     }
 
     /// Follows each advice of a refusal, and returns the periods that result.
@@ -216,6 +252,8 @@ mod tests {
         for (from, readings) in [
             ("21:00", ["2026-12-26 21:00", "2027-01-03 21:00"]),
             ("1d", ["2026-12-27 17:05", "2027-01-04 22:00"]),
+            ("Sat 21:00", ["2026-12-26 21:00", "2027-01-02 21:00"]),
+            ("monday", ["2026-12-28 00:00", "2027-01-04 00:00"]),
         ] {
             let refusal = check(from, sunday).unwrap_err();
             assert!(readings.iter().all(|reading| refusal.contains(reading)), "{refusal}");
@@ -223,11 +261,20 @@ mod tests {
         for (from, old) in [
             ("now", sunday),
             ("in 1d", sunday),
-            ("Sat 21:00", sunday),
+            ("Sun 22:00", datetime!(2026-12-26 21:00)),
+            ("tomorrow 21:00", sunday),
             ("21:00", datetime!(2026-12-26 21:00)),
         ] {
             assert_eq!(check(from, old), Ok(()), "{from}");
         }
+    }
+
+    #[test]
+    fn a_new_end_with_a_plus_is_refused_with_both_readings() {
+        let check = |until| context().check_new_end(until, NOW, NOW + Duration::hours(5));
+        let refusal = check("+2h").unwrap_err();
+        assert!(refusal.contains("2026-12-26 19:05") && refusal.contains("2026-12-27 00:05"), "{refusal}");
+        assert_eq!((check("2h"), check("in 2h")), (Ok(()), Ok(())));
     }
 
     #[test]
