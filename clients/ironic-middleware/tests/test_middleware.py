@@ -10,7 +10,7 @@ import pytest
 import webob
 
 from apelora_ironic import apelora as client
-from apelora_ironic import messages, middleware, notifications
+from apelora_ironic import gate, messages, middleware, notifications
 from apelora_ironic.routing import Route, route
 
 MAINTENANCE = "/v1/nodes/n1/maintenance"
@@ -242,6 +242,23 @@ def test_names_of_earlier_releases_keep_working(door, apelora):
     assert apelora.asked[-1][2].endswith("/deletion-begin")
     apelora.mood = "old, refuses"
     assert door.refusal(deletion, "n1").status_code == 403
+
+
+def test_a_gate_with_the_earlier_check_keeps_working(door, ironic):
+    seen = []
+
+    class OwnGate(gate.Gate):
+        def check(self, node, action):
+            seen.append(node)
+            super().check(node, action)
+
+    class Own(middleware.Middleware):
+        def gate(self, request):
+            return OwnGate(request, self.apelora, self.ironic)
+
+    body = {"target": "power off"}
+    assert ask(Own(ironic), "PUT", POWER, json=body).status_code == ask(door, "PUT", POWER, json=body).status_code
+    assert seen == ["n1"]
 
 
 def test_subclasses_of_both_releases_keep_working(door, ironic):

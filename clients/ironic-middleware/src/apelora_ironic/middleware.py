@@ -122,7 +122,12 @@ class Middleware:
         try:
             if "boot_into_iso" in urllib.parse.unquote(request.path_qs) or b"boot_into_iso" in body:
                 self.gate(request).check_change("boot_into_iso", target.node)
-            self.gate(request).check(target.node, target.action, target_of(request.query_string, body))
+            check = self.gate(request).check
+            # A subclass may have the earlier `check(node, action)`.
+            if len(inspect.signature(check).parameters) == 2:
+                check(target.node, target.action)
+            else:
+                check(target.node, target.action, target_of(request.query_string, body))
         except RefusedError as refusal:
             # The body is read in any case, because some clients see no answer until they have sent all of it.
             if is_small or not self.passes_as_abort(request, target, read_body(request)):
