@@ -66,8 +66,16 @@ pub fn markdown(detail: &IncidentDetail) -> String {
 
 /// Makes `text` one line that Markdown shows as it is, without links, mentions or HTML.
 fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for c in quotable(text).chars() {
+    quotable(text).split(' ').map(escape_word).collect::<Vec<_>>().join(" ")
+}
+
+fn escape_word(word: &str) -> String {
+    // GitHub and GitLab would link an address together with its backslashes.
+    if word.contains("://") || word.contains("www.") {
+        return format!("`{}`", word.replace('|', "%7C"));
+    }
+    let mut escaped = String::with_capacity(word.len());
+    for c in word.chars() {
         if "\\*_[]<>|~#&$@!".contains(c) {
             escaped.push('\\');
         }

@@ -192,14 +192,14 @@ fn the_instances_of_a_server_that_answers_are_not_called_down() {
 #[test]
 fn other_peoples_text_stays_text_in_markdown() {
     let failure = &failures(vec![outage(T, None, Cause::Unplanned)], Vec::new())[0];
-    let lock = json!({"entry": {"type": "power_lock", "reason": "a|b\n# <img src=x> ![x](y) `rm`"}});
+    let lock = json!({"entry": {"type": "power_lock", "reason": "a|b\n# <img src=x> ![x](y) `rm` https://a/b_c?d&e"}});
     let text = markdown(&detail(
         failure,
         &[row(T + 9, "*ann*", "maintenance.asserted", "success", &lock)],
         Vec::new(),
         T + 99,
     ));
-    let line = r"| 2027-01-15 08:00:09 | +0:09 | A power lock is placed: a\|b \# \<img src=x\> \!\[x\](y) 'rm' | \*ann\* |";
+    let line = r"| 2027-01-15 08:00:09 | +0:09 | A power lock is placed: a\|b \# \<img src=x\> \!\[x\](y) 'rm' `https://a/b_c?d&e` | \*ann\* |";
     assert!(text.lines().any(|other| other == line), "{text}");
 }
 

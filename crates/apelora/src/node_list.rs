@@ -80,7 +80,11 @@ pub(crate) fn parse(
             check_comments(header, column, &comments, find)?;
             (header.cell(column), read_column(header, column, below, find)?)
         }
-        None if header.is_aligned() => (header.words()[0], (first_column(below, find)?, Vec::new())),
+        None if header.is_aligned() => {
+            let headings: Vec<_> = header.cell(0).split("  ").collect();
+            check_one_column(header, headings[0], headings.iter().copied())?;
+            (header.words()[0], (first_column(below, find)?, Vec::new()))
+        }
         None => (header.words()[0], first_words(below, find)?),
     };
     let titles = rows[..at].iter().map(|title| format!("line {}", title.line));
@@ -125,6 +129,20 @@ fn first_column(rows: &[Row], find: Find<'_>) -> Result<Vec<String>, CommandErro
     rows.iter().map(node).collect()
 }
 
+fn check_one_column<'a>(
+    header: &Row,
+    name: &str,
+    headings: impl Iterator<Item = &'a str>,
+) -> Result<(), CommandError> {
+    if headings.filter(|heading| plain(heading) == plain(name)).count() > 1 {
+        return Err(problem(format_args!(
+            "line {} has two columns {name}; put all nodes into one",
+            header.line
+        )));
+    }
+    Ok(())
+}
+
 /// Takes the nodes from a column. Also returns the names of the other columns that have any text.
 fn read_column(
     header: &Row,
@@ -133,12 +151,7 @@ fn read_column(
     find: Find<'_>,
 ) -> Result<(Vec<String>, Vec<String>), CommandError> {
     let name = header.cell(column);
-    if header.cells.iter().filter(|cell| plain(cell) == plain(name)).count() > 1 {
-        return Err(problem(format_args!(
-            "line {} has two columns {name}; put all nodes into one",
-            header.line
-        )));
-    }
+    check_one_column(header, name, header.cells.iter().map(String::as_str))?;
     let (mut nodes, mut unused) = (Vec::new(), BTreeMap::new());
     for row in rows {
         let line = row.line;

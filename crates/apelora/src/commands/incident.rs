@@ -10,7 +10,7 @@ use super::api_client::{self, block_on};
 use crate::cli::{ClientArgs, IncidentCommand, IncidentFormat, OutputArgs};
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
-use crate::output::{Format, print, print_raw, terminal_width};
+use crate::output::{Format, print, print_message, print_raw, terminal_width};
 use crate::printable::{printable, short_time};
 use crate::table::{Fit, Table, hanging_indent};
 
@@ -22,6 +22,13 @@ pub(super) fn run(command: IncidentCommand, environment: EnvVars) -> Result<(), 
         IncidentCommand::List { member, limit, client } => {
             let (client, format) = api_client::create(client, environment)?;
             let all = block_on(list(&client, member.as_deref(), limit.unwrap_or(u32::MAX)))?;
+            if let Some(name) = member.as_deref().filter(|_| all.incidents.is_empty())
+                && block_on(client.members()).is_ok_and(|list| list.members.iter().all(|it| it.name != name))
+            {
+                print_message(&printable(&format!(
+                    "warning: no member is called {name}; `apelora member list` has the names"
+                )));
+            }
             let text = match &member {
                 _ if !all.incidents.is_empty() => table(&all.incidents, terminal_width()),
                 Some(member) => format!("No incident of {} is recorded.", printable(member)),

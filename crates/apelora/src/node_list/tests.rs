@@ -88,6 +88,7 @@ fn no_node_hides_behind_a_heading_or_a_hash() {
         ("Nodes: n1\nn2\n", "line 1 has the node n1"),
         ("Spare is n1\nRack,Node\n1,n2\n", "line 1 has the node n1"),
         ("Node,Why,node\nn1,a,n2\n", "line 1 has two columns Node"),
+        ("Node  Slot  Node\nn1    u10   n2\n", "line 1 has two columns Node"),
         ("Node,Why\nn1 n2,a\n", "line 2 has several words in the column Node"),
         ("Node,Why\nn1,a,n2\n", "line 2 has the node n2 after n1"),
         ("n1\n\"#2 fan\",n2\n", "line 2 has the node n2 after #2"),

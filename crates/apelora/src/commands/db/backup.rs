@@ -110,8 +110,14 @@ fn require_new(path: &Path) -> Result<(), CommandError> {
 
 fn copy(source: &DatabaseFile, file: &Path, target: &Path) -> Result<(), CommandError> {
     let folder = folder_of(target);
-    delete_abandoned(folder);
-    check_room(source.size().map_err(at(file))?, file, folder)?;
+    let left = delete_abandoned(folder);
+    check_room(source.size().map_err(at(file))?, file, folder).map_err(|error| match left {
+        Some(name) => CommandError::Failed(format!(
+            "{error}. Unless another backup is running, delete {}",
+            printable(&name)
+        )),
+        None => error,
+    })?;
     let new = Unfinished(folder.join(format!("{UNFINISHED}{}", system::new_id())));
     let written =
         OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new.0).map_err(at(folder))?;
@@ -143,11 +149,19 @@ fn check_room(size: u64, database: &Path, folder: &Path) -> Result<(), CommandEr
     )))
 }
 
-fn delete_abandoned(folder: &Path) {
+/// Returns the path of an unfinished backup that is too young to be deleted, if there is one.
+fn delete_abandoned(folder: &Path) -> Option<String> {
+    let mut left = None;
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         let age = || entry.metadata().ok()?.modified().ok()?.elapsed().ok();
-        if entry.file_name().to_string_lossy().starts_with(UNFINISHED) && age() > Some(ABANDONED_AFTER) {
+        if !entry.file_name().to_string_lossy().starts_with(UNFINISHED) {
+            continue;
+        }
+        if age() > Some(ABANDONED_AFTER) {
             Unfinished(entry.path()).delete();
+        } else {
+            left = Some(entry.path().display().to_string());
         }
     }
+    left
 }

@@ -35,6 +35,18 @@ pub(super) struct Joining {
 pub(super) fn token_in(value: &Path) -> Result<Option<Token>, CommandError> {
     let text = apelora_text::read_file(value, super::JOIN_FILE_MAX)
         .unwrap_or_else(|_| value.to_string_lossy().into_owned());
+    // The file may have all that `host add` has printed. `config share` prints several tokens.
+    let mut words = text
+        .split(|c: char| !c.is_ascii_alphanumeric() && !"-_".contains(c))
+        .filter(|it| Token::parse(it).is_some());
+    if let Some(first) = words.next() {
+        return match words.all(|other| other == first) {
+            true => Ok(Token::parse(first)),
+            false => {
+                Err(CommandError::usage("--join: there are several tokens; give only the one for this host"))
+            }
+        };
+    }
     let is_meant = text.trim_start().starts_with(TOKEN_PREFIX.trim_end_matches('_')) && !text.contains('.')
         || text.len() > 40 && !text.contains(['/', '.', '{']);
     let mistyped = || CommandError::usage("--join: the token is mistyped or cut short; copy it again");
@@ -163,5 +175,34 @@ impl Joining {
             print_message(&format!("The old file is kept as {}.", copy.display()));
         }
         state.set_used(&self.token)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_one_token_is_found_in_what_host_add_has_printed() {
+        let token = |n| {
+            Token {
+                address: ([10, 0, 0, 1], PORT).into(),
+                issuer: apelora_sharing::HostKey([1; 16]),
+                secret: [n; 12],
+            }
+            .text()
+        };
+        let found = |text: String| {
+            token_in(Path::new(&text)).map(|it| it.map(|it| it.secret[0])).map_err(|it| it.to_string())
+        };
+        assert_eq!(
+            found(format!(r#"{{"token": "{0}", "command": "apelora setup --join {0}"}}"#, token(7))),
+            Ok(Some(7))
+        );
+        assert_eq!(
+            found(format!("Run on s2:\n  apelora setup --join {}\nIt works once.", token(7))),
+            Ok(Some(7))
+        );
+        assert!(found(format!("{} {}", token(7), token(8))).unwrap_err().contains("several tokens"));
     }
 }
