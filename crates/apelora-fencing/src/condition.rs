@@ -16,6 +16,7 @@ use crate::cluster_view::{EvacuationStatus, Healing, ListedStatus};
 use crate::decide::{Action, Verdict};
 use crate::decision_input::{HardwareMatch, LastSignOfLife, MemberFacts, World};
 use crate::event::SignOfLife;
+use crate::foreign_text::shell_quote;
 use crate::guard::MeasuredValue;
 use crate::reason::ReasonCode;
 use crate::restart_plan::PlanKind;
@@ -166,7 +167,8 @@ impl Situation<'_> {
         if self.facts.distrusted {
             let cause = format!(
                 "its BMC may belong to another server and is not trusted: correct cables, address or UUID, then \
-                 `apelora bmc trust {name}`"
+                 `apelora bmc trust {quoted}`",
+                quoted = shell_quote(name.as_ref())
             );
             return without_bmc(ReasonCode::Distrusted, cause);
         }
@@ -180,7 +182,8 @@ impl Situation<'_> {
             check_error.and_then(|reason| Some((reason, persistent_reason_text(reason)?)))
         {
             let cause = format!(
-                "if it fails, it cannot be switched off: {cause}. On the worker's host, `apelora bmc check {name}` says more"
+                "if it fails, it cannot be switched off: {cause}. On the worker's host, `apelora bmc check {quoted}` says more",
+                quoted = shell_quote(name.as_ref())
             );
             return without_bmc(reason, cause);
         }
@@ -361,7 +364,8 @@ impl Situation<'_> {
             let then = if is_blocked { "" } else { ", and then switched off" };
             format!(
                 "but {sign}; it is left on for {left} more{then}. Look at {product} on {name}; for longer work: \
-                 `apelora member work start {name}`"
+                 `apelora member work start {quoted}`",
+                quoted = shell_quote(name.as_ref())
             )
         } else {
             let (ago, left) =
@@ -407,8 +411,10 @@ impl Situation<'_> {
         };
         let is_awaited = self.row.is_some_and(|row| row.boot == Boot::Awaited);
         let dark = if is_awaited && self.facts.network_lease.is_some() { " or stays dark" } else { "" };
-        let sentence =
-            format!("{summary}{waiting}. If it hangs{dark}: `apelora member end-boot {}`", self.facts.name);
+        let sentence = format!(
+            "{summary}{waiting}. If it hangs{dark}: `apelora member end-boot {}`",
+            shell_quote(self.facts.name.as_str())
+        );
         Condition::new(MemberState::Booting, sentence).with_reason(ReasonCode::Booting.as_str())
     }
 
@@ -429,7 +435,10 @@ impl Situation<'_> {
     }
 
     fn with_confirmation(&self, condition: Condition) -> Condition {
-        condition.with_aside(&format!("if it is off: `apelora member confirm-off {}`", self.facts.name))
+        condition.with_aside(&format!(
+            "if it is off: `apelora member confirm-off {}`",
+            shell_quote(self.facts.name.as_str())
+        ))
     }
 
     /// Adds who set the member's power lock, why and when, if it has one.

@@ -12,3 +12,12 @@ pub fn quotable(text: &str) -> String {
     };
     text.chars().filter_map(replace).collect()
 }
+
+/// Quotes an argument for a shell if necessary.
+pub fn shell_quote(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) && !text.starts_with('-') {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}

@@ -1,5 +1,6 @@
 //! Which program runs the cluster. It changes advice and what commands offer, but no guard of the fencing.
 
+use crate::foreign_text::shell_quote;
 use serde::{Deserialize, Serialize};
 
 /// The program that runs the cluster.
@@ -49,7 +50,10 @@ pub const OLD_LXD_LIMITS: &str = "LXD 5.0 reports no uptimes, so Apelora cannot 
 
 /// Says how to return an instance to `member` on [`Product::OldLxd`].
 pub fn return_by_hand(member: &str) -> String {
-    format!("run `lxc stop`, `lxc move NAME --target {member}` and `lxc start`, each with its `--project`")
+    format!(
+        "run `lxc stop`, `lxc move NAME --target {quoted}` and `lxc start`, each with its `--project`",
+        quoted = shell_quote(member.as_ref())
+    )
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Helpers for formatting text from API responses.
 
+pub(crate) use apelora_fencing::foreign_text::shell_quote;
 use std::borrow::Cow;
 
 use apelora_api::MaintainedNode;
@@ -100,15 +101,6 @@ pub(crate) fn names(names: &[impl AsRef<str>]) -> Markup {
         @for name in names.iter().take(SHOWN_MAX) { code.name { (user_text(name.as_ref())) } " " }
         @if names.len() > SHOWN_MAX { "and " (names.len() - SHOWN_MAX) " more" }
     }
-}
-
-/// Quotes an argument for a shell if necessary.
-pub(crate) fn shell_quote(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) && !text.starts_with('-') {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// Whether one of `fields` contains `search`, ignoring case. An empty search always matches.

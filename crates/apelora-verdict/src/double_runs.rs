@@ -4,7 +4,7 @@
 
 use apelora_api::{Finding, Level, MAY_RUN_TWICE};
 use apelora_fencing::Product;
-use apelora_fencing::foreign_text::quotable;
+use apelora_fencing::foreign_text::{quotable, shell_quote};
 use apelora_fencing::stored_rows::DoubleRun;
 
 use crate::facts::{Facts, Server};
@@ -33,7 +33,12 @@ pub(crate) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
             instances.pick("was", "were")
         );
         let draft = finding(MAY_RUN_TWICE, Level::Down, sentence).about(&Names::from_iter([name]));
-        Some(draft.needing_person().with_command(format!("apelora member show {name}")).into())
+        Some(
+            draft
+                .needing_person()
+                .with_command(format!("apelora member show {quoted}", quoted = shell_quote(name.as_ref())))
+                .into(),
+        )
     };
     facts.servers.iter().filter_map(describe).collect()
 }

@@ -3,6 +3,7 @@
 use apelora_api::{Activity, Finding, Level, NetworkLease};
 use apelora_fencing::ReasonCode;
 use apelora_fencing::condition::MemberState;
+use apelora_fencing::foreign_text::shell_quote;
 use apelora_fencing::status::InstanceStatus;
 
 use crate::facts::{Facts, Server};
@@ -20,7 +21,7 @@ pub(crate) fn findings(facts: &Facts<'_>, placed: &[Placed<'_>]) -> Vec<Finding>
             placed.iter().filter(is_own).filter(|own| own.is_down()).map(Placed::label).collect();
         let drafts =
             [about_server(server, &down), about_instances(server, &down), about_overdue_work(server)];
-        let command = || format!("apelora member show {}", server.name);
+        let command = || format!("apelora member show {}", shell_quote(server.name.as_str()));
         findings.extend(
             drafts.into_iter().flatten().map(|draft| draft.about(&name).with_command(command()).into()),
         );
@@ -109,8 +110,9 @@ fn planned_work(server: &Server<'_>, down: &Names) -> Draft {
     if server.condition.state == MemberState::Locked && !server.runs() && server.condition.needs_person {
         let sentence = format!(
             "{name} has been silent for longer than a reboot takes, and a power lock keeps it on.{waiting} Ask who works \
-             there. If nobody does: `apelora member work stop {name} --switch-off`, or after a clean shutdown `apelora \
-             member end-boot {name}`."
+             there. If nobody does: `apelora member work stop {quoted} --switch-off`, or after a clean shutdown `apelora \
+             member end-boot {quoted}`.",
+            quoted = shell_quote(name.as_ref())
         );
         return finding("locked_and_silent", Level::Down, sentence).needing_person();
     }
@@ -171,7 +173,7 @@ fn about_overdue_work(server: &Server<'_>) -> Option<Draft> {
     server.is_overdue.then(|| {
         let sentence = format!(
             "The planned work on {name} should be over, and its power is still locked. End it with `apelora member work \
-             stop {name}`, or give it more time with `apelora member work start {name} --until TIME`."
+             stop {quoted}`, or give it more time with `apelora member work start {quoted} --until TIME`.", quoted = shell_quote(name.as_ref())
         );
         finding("work_overdue", Level::AtRisk, sentence).needing_person()
     })

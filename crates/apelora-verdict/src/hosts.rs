@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use apelora_api::{Finding, Level};
-use apelora_fencing::foreign_text::quotable;
+use apelora_fencing::foreign_text::{quotable, shell_quote};
 use apelora_fencing::worker_report::WorkerReport;
 use apelora_sharing::{HostReport, REPORT_LIFETIME, Role, Shared};
 
@@ -27,7 +27,7 @@ pub(crate) fn about_members(facts: &Facts<'_>) -> Vec<Finding> {
     let hosts = || facts.shared.into_iter().flat_map(|shared| &shared.head.hosts);
     let running = || facts.members().filter(|server| server.runs());
     let strangers = || running().filter(|server| hosts().all(|(name, _)| name != server.name.as_str()));
-    let add = |names: &Names| format!("apelora host add {}", names.first());
+    let add = |names: &Names| format!("apelora host add {}", shell_quote(names.first()));
     let mut findings = Vec::new();
 
     // Elsewhere the members may be unable to run the package, or get access by a file that Apelora does not see.
@@ -166,7 +166,10 @@ fn silent(facts: &Facts<'_>, shared: &Shared) -> Vec<Draft> {
     for name in gone {
         let (what, command) = match shared.head.hosts[name].role {
             Role::Worker => ("has a worker's place", format!("apelora host add NEW --replace {name}")),
-            Role::Member => ("is a host of Apelora", format!("apelora host remove {name}")),
+            Role::Member => (
+                "is a host of Apelora",
+                format!("apelora host remove {quoted}", quoted = shell_quote(name.as_ref())),
+            ),
         };
         let sentence = format!("{name} has left the cluster, and still {what}.");
         findings.push(finding("host_left", Level::Protected, sentence).with_command(command));

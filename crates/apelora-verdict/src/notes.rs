@@ -6,7 +6,7 @@ use apelora_api::{Activity, Finding, INSTANCES_AWAY, Level};
 use apelora_fencing::Product;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::forecast::Gap;
-use apelora_fencing::foreign_text::quotable;
+use apelora_fencing::foreign_text::{quotable, shell_quote};
 use apelora_fencing::product::{OLD_LXD_LIMITS, return_by_hand};
 use apelora_fencing::status::Health;
 
@@ -71,7 +71,10 @@ fn instances_away(server: &Server<'_>, product: Product) -> Option<Draft> {
     let (names, member) = (Names(away.names.clone()), server.name);
     let (remedy, command) = match product {
         Product::OldLxd => (format!(" To return one, {}.", return_by_hand(member.as_str())), None),
-        _ => (String::new(), Some(format!("apelora member move-back {member}"))),
+        _ => (
+            String::new(),
+            Some(format!("apelora member move-back {quoted}", quoted = shell_quote(member.as_ref()))),
+        ),
     };
     let sentence = format!("{member} is back, and {names} {} still on other servers.{remedy}", names.is());
     let note = finding(INSTANCES_AWAY, Level::Protected, sentence).about(&Names::from_iter([member]));
@@ -88,7 +91,7 @@ fn health(server: &Server<'_>) -> Option<Draft> {
         server.name
     );
     let command = node.map(|node| {
-        format!("apelora node maintenance add {node} --type hardware_failure --reason \"The BMC reports the health {word}\"")
+        format!("apelora node maintenance add {quoted} --type hardware_failure --reason \"The BMC reports the health {word}\"", quoted = shell_quote(node.as_ref()))
     });
     Some(
         finding("health", Level::Protected, sentence)
@@ -138,9 +141,10 @@ fn gaps(facts: &Facts<'_>, product: Product) -> Vec<Draft> {
                      virtual machine may fail to start there."
                 );
                 let note = finding("memory_unreadable", Level::Protected, sentence).about(&names);
-                return Some(
-                    note.with_command(format!("{client} info --resources --target {}", names.first())),
-                );
+                return Some(note.with_command(format!(
+                    "{client} info --resources --target {}",
+                    shell_quote(names.first())
+                )));
             }
         };
         let sentence = format!(
@@ -195,7 +199,7 @@ fn former_node(server: &Server<'_>) -> Option<Draft> {
          the BMC map."
     );
     let note = finding("former_node", Level::Protected, sentence).about(&Names::from_iter([name]));
-    Some(note.with_command(format!("apelora member show {name}")))
+    Some(note.with_command(format!("apelora member show {quoted}", quoted = shell_quote(name.as_ref()))))
 }
 
 fn unbound(facts: &Facts<'_>) -> Option<Draft> {
@@ -208,7 +212,7 @@ fn unbound(facts: &Facts<'_>) -> Option<Draft> {
             names.is(),
             names.pick("its", "their")
         );
-        let command = format!("apelora member show {}", names.first());
+        let command = format!("apelora member show {}", shell_quote(names.first()));
         finding("no_node", Level::Protected, sentence).about(&names).with_command(command)
     })
 }

@@ -3,6 +3,7 @@
 //! Every new reason code must be added to [`persistent_reason_text`].
 
 use crate::cluster_view::ListedStatus;
+use crate::foreign_text::shell_quote;
 use crate::ids::MemberName;
 use crate::reason::ReasonCode;
 use crate::supervisor::Obstacle;
@@ -155,7 +156,10 @@ impl Obstacle {
             _ => false,
         };
         if confirmation_helps {
-            format!("{self}. If it is off: `apelora member confirm-off {member}`")
+            format!(
+                "{self}. If it is off: `apelora member confirm-off {quoted}`",
+                quoted = shell_quote(member.as_ref())
+            )
         } else {
             self.to_string()
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{Condition, MemberState, Situation};
 use crate::cluster_view::ListedStatus;
+use crate::foreign_text::shell_quote;
 use crate::restart_plan::PlanKind;
 use crate::status::InstanceStatus;
 use crate::stored_rows::Boot;
@@ -59,7 +60,8 @@ impl Situation<'_> {
             };
             let clause = format!(
                 "it has failed {failures} times in {time}. Look at its network and its power. To take it out of \
-                 service once it is Online: `apelora member work start {name} --evacuate --reason flapping`"
+                 service once it is Online: `apelora member work start {quoted} --evacuate --reason flapping`",
+                quoted = shell_quote(name.as_ref())
             );
             return condition.with_clause(&clause).with_needs_person(true);
         }

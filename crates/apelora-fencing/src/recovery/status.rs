@@ -11,6 +11,7 @@ use super::reports::WARNING_DELAY;
 use super::restart::Restart;
 use super::row::{RecoveryRow, RestartStep};
 use crate::OpenEnum;
+use crate::foreign_text::shell_quote;
 
 use crate::ids::MemberName;
 use crate::restart_plan::{PlanKind, Request, RestartPlan, StayReason};
@@ -129,7 +130,8 @@ impl Recovery {
                     "may have run"
                 };
                 status.sentence = format!(
-                    "It {ran} when {member} stopped answering. If {member} is off: `apelora member confirm-off {member}`."
+                    "It {ran} when {member} stopped answering. If {member} is off: `apelora member confirm-off {quoted}`.",
+                    quoted = shell_quote(member.as_ref())
                 );
                 status.needs_person = true;
             }
