@@ -167,8 +167,8 @@ impl Situation<'_> {
         if self.facts.distrusted {
             let cause = format!(
                 "its BMC may belong to another server and is not trusted: correct cables, address or UUID, then \
-                 `apelora bmc trust {quoted}`",
-                quoted = shell_quote(name.as_ref())
+                 `apelora bmc trust {}`",
+                shell_quote(name)
             );
             return without_bmc(ReasonCode::Distrusted, cause);
         }
@@ -182,8 +182,8 @@ impl Situation<'_> {
             check_error.and_then(|reason| Some((reason, persistent_reason_text(reason)?)))
         {
             let cause = format!(
-                "if it fails, it cannot be switched off: {cause}. On the worker's host, `apelora bmc check {quoted}` says more",
-                quoted = shell_quote(name.as_ref())
+                "if it fails, it cannot be switched off: {cause}. On the worker's host, `apelora bmc check {}` says more",
+                shell_quote(name)
             );
             return without_bmc(reason, cause);
         }
@@ -364,8 +364,8 @@ impl Situation<'_> {
             let then = if is_blocked { "" } else { ", and then switched off" };
             format!(
                 "but {sign}; it is left on for {left} more{then}. Look at {product} on {name}; for longer work: \
-                 `apelora member work start {quoted}`",
-                quoted = shell_quote(name.as_ref())
+                 `apelora member work start {}`",
+                shell_quote(name)
             )
         } else {
             let (ago, left) =

@@ -14,10 +14,11 @@ pub fn quotable(text: &str) -> String {
 }
 
 /// Quotes an argument for a shell if necessary.
-pub fn shell_quote(text: &str) -> String {
+pub fn shell_quote(text: impl std::fmt::Display) -> String {
+    let text = text.to_string();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) && !text.starts_with('-') {
-        return text.to_owned();
+        return text;
     }
     format!("'{}'", text.replace('\'', r"'\''"))
 }

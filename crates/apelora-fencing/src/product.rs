@@ -51,8 +51,8 @@ pub const OLD_LXD_LIMITS: &str = "LXD 5.0 reports no uptimes, so Apelora cannot 
 /// Says how to return an instance to `member` on [`Product::OldLxd`].
 pub fn return_by_hand(member: &str) -> String {
     format!(
-        "run `lxc stop`, `lxc move NAME --target {quoted}` and `lxc start`, each with its `--project`",
-        quoted = shell_quote(member.as_ref())
+        "run `lxc stop`, `lxc move NAME --target {}` and `lxc start`, each with its `--project`",
+        shell_quote(member)
     )
 }
 

@@ -177,7 +177,7 @@ fn steps(clock: Stopwatch<'_>, detail: &MemberDetail) -> Vec<FailureStep> {
     let progress = if detail.member.fenced { NeedsPerson } else { Pending };
     let runbook = html! { a href=(documents::url(REPAIR_RUNBOOK)) { "How to bring it back" } };
     let repair = match detail.member.is_cut_off() {
-        true => "You repair it; if it has power, it reboots itself",
+        true => "You repair it; if it has power and no lock, it reboots itself",
         false => "You repair it and switch it on",
     };
     steps.push(step(progress, repair, Some(runbook)));

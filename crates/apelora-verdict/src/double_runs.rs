@@ -29,16 +29,12 @@ pub(crate) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
         let instances: Names = labels(found).collect();
         let sentence = format!(
             "{name} {cause}. It may still run {instances}, which {} moved away, and two copies destroy their data. \
-             {remedy}: `apelora member dismiss {name}`.",
-            instances.pick("was", "were")
+             {remedy}: `apelora member dismiss {}`.",
+            instances.pick("was", "were"),
+            shell_quote(name)
         );
         let draft = finding(MAY_RUN_TWICE, Level::Down, sentence).about(&Names::from_iter([name]));
-        Some(
-            draft
-                .needing_person()
-                .with_command(format!("apelora member show {quoted}", quoted = shell_quote(name.as_ref())))
-                .into(),
-        )
+        Some(draft.needing_person().with_command(format!("apelora member show {}", shell_quote(name))).into())
     };
     facts.servers.iter().filter_map(describe).collect()
 }

@@ -55,7 +55,7 @@ fn about_server(server: &Server<'_>, down: &Names) -> Option<Draft> {
             } else if is_back {
                 " It is on the network again."
             } else if needs_person && !is_recovering && server.is_cut_off() {
-                " Nothing was switched off. If it has power, it reboots itself three minutes after it reaches the others, \
+                " Nothing was switched off. If it has power, it reboots itself within three minutes of reaching the others, \
                  unless it is locked; otherwise repair it and switch it on."
             } else if needs_person && !is_recovering {
                 " Repair it and switch it on: Apelora never does."
@@ -112,7 +112,7 @@ fn planned_work(server: &Server<'_>, down: &Names) -> Draft {
             "{name} has been silent for longer than a reboot takes, and a power lock keeps it on.{waiting} Ask who works \
              there. If nobody does: `apelora member work stop {quoted} --switch-off`, or after a clean shutdown `apelora \
              member end-boot {quoted}`.",
-            quoted = shell_quote(name.as_ref())
+            quoted = shell_quote(name)
         );
         return finding("locked_and_silent", Level::Down, sentence).needing_person();
     }
@@ -173,7 +173,7 @@ fn about_overdue_work(server: &Server<'_>) -> Option<Draft> {
     server.is_overdue.then(|| {
         let sentence = format!(
             "The planned work on {name} should be over, and its power is still locked. End it with `apelora member work \
-             stop {quoted}`, or give it more time with `apelora member work start {quoted} --until TIME`.", quoted = shell_quote(name.as_ref())
+             stop {quoted}`, or give it more time with `apelora member work start {quoted} --until TIME`.", quoted = shell_quote(name)
         );
         finding("work_overdue", Level::AtRisk, sentence).needing_person()
     })

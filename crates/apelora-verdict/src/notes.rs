@@ -71,10 +71,7 @@ fn instances_away(server: &Server<'_>, product: Product) -> Option<Draft> {
     let (names, member) = (Names(away.names.clone()), server.name);
     let (remedy, command) = match product {
         Product::OldLxd => (format!(" To return one, {}.", return_by_hand(member.as_str())), None),
-        _ => (
-            String::new(),
-            Some(format!("apelora member move-back {quoted}", quoted = shell_quote(member.as_ref()))),
-        ),
+        _ => (String::new(), Some(format!("apelora member move-back {}", shell_quote(member)))),
     };
     let sentence = format!("{member} is back, and {names} {} still on other servers.{remedy}", names.is());
     let note = finding(INSTANCES_AWAY, Level::Protected, sentence).about(&Names::from_iter([member]));
@@ -91,7 +88,7 @@ fn health(server: &Server<'_>) -> Option<Draft> {
         server.name
     );
     let command = node.map(|node| {
-        format!("apelora node maintenance add {quoted} --type hardware_failure --reason \"The BMC reports the health {word}\"", quoted = shell_quote(node.as_ref()))
+        format!("apelora node maintenance add {} --type hardware_failure --reason \"The BMC reports the health {word}\"", shell_quote(node))
     });
     Some(
         finding("health", Level::Protected, sentence)
@@ -199,7 +196,7 @@ fn former_node(server: &Server<'_>) -> Option<Draft> {
          the BMC map."
     );
     let note = finding("former_node", Level::Protected, sentence).about(&Names::from_iter([name]));
-    Some(note.with_command(format!("apelora member show {quoted}", quoted = shell_quote(name.as_ref()))))
+    Some(note.with_command(format!("apelora member show {}", shell_quote(name))))
 }
 
 fn unbound(facts: &Facts<'_>) -> Option<Draft> {

@@ -376,7 +376,7 @@ impl Cause {
                         "{each} {cause}, and restarts only after a power-off. Give the server a BMC that works, or \
                          {advice}. If an instance need not move, set its cluster.evacuate to stop."
                     ),
-                    Some(format!("apelora member show {quoted}", quoted = shell_quote(member.as_ref()))),
+                    Some(format!("apelora member show {}", shell_quote(member))),
                 )
             }
             Self::SuccessorLacksAgents(_) if context.is_unsettled() => Remedy::None(WHEN_BACK.to_owned()),
@@ -392,14 +392,14 @@ impl Cause {
             Self::Refused(reason) => refusal_remedy(*reason, member, context).unwrap_or_else(passes),
             Self::Doubt(Doubt::CheckOverdue) => person(
                 "Look at the worker's log, and try the BMC on its host.",
-                Some(format!("apelora bmc check {quoted}", quoted = shell_quote(member.as_ref()))),
+                Some(format!("apelora bmc check {}", shell_quote(member))),
             ),
             Self::Doubt(Doubt::InventoryStale) => person(
                 &format!(
                     "Look at {} and at the worker's log, which says what cannot be read.",
                     context.leading.product.name()
                 ),
-                Some(format!("apelora member show {quoted}", quoted = shell_quote(member.as_ref()))),
+                Some(format!("apelora member show {}", shell_quote(member))),
             ),
             Self::Doubt(Doubt::MayBeSwapped) => person(
                 "Neither server reports a hardware UUID of its own. Bring the other server back, or remove it from \
@@ -476,10 +476,7 @@ impl Cause {
                 };
                 let text =
                     format!("{advice} If an instance need not move, set its cluster.evacuate to stop.");
-                Remedy::Person(
-                    text,
-                    Some(format!("apelora member show {quoted}", quoted = shell_quote(member.as_ref()))),
-                )
+                Remedy::Person(text, Some(format!("apelora member show {}", shell_quote(member))))
             }
         })
     }
@@ -513,7 +510,7 @@ fn unarmed_remedy(why: Unarmed, clause: &str, has_bmc: bool, context: &RemedyCon
 fn refusal_remedy(reason: ReasonCode, member: &str, context: &RemedyContext<'_>) -> Option<Remedy> {
     use ReasonCode as R;
     let (away, map) = (&context.away, context.leading.map);
-    let check = || Some(format!("apelora bmc check {quoted}", quoted = shell_quote(member.as_ref())));
+    let check = || Some(format!("apelora bmc check {}", shell_quote(member)));
     let or_lease = if context.leading.product.is_incus() { OR_LEASE } else { "" };
     let own_remedy = reason.remedy().replace("MEMBER", member);
     Some(match reason {

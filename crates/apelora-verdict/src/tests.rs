@@ -243,7 +243,7 @@ fn a_healthy_cluster_is_protected() {
 fn a_setting_with_two_readings_is_a_note() {
     let doubts = ["a: 1.000 may mean 1 or 1000.".to_owned()];
     let status =
-        Site::new().judge(None, |facts| verdict(&Facts { doubtful_settings: &doubts, ..facts.clone() }));
+        Cluster::new().judge(None, |facts| verdict(&Facts { doubtful_settings: &doubts, ..facts.clone() }));
     let [note] = &status.findings[..] else { panic!("{:?}", status.findings) };
     assert_eq!(
         (note.code.as_str(), &note.sentence, status.needs_person),

@@ -64,7 +64,10 @@ fn barred(server: &Server<'_>, placed: &[Placed<'_>]) -> Option<Draft> {
     let needs_person = lease.is_reboot_postponed && !down.is_empty();
     let mut sentence = format!("{}: {}.", server.name, lease.clause);
     if needs_person {
-        sentence += &format!(" {down} {} down meanwhile. You may reboot it with `reboot -f -n`.", down.is());
+        sentence += &format!(
+            " {down} {} down meanwhile. End the lock or the dry run, or run `reboot -f -n` there.",
+            down.is()
+        );
     }
     let level = if server.runs() || needs_person { Level::Down } else { Level::AtRisk };
     Some(

@@ -78,7 +78,7 @@ pub(crate) enum Command {
     /// Go back to a dry run: switch nothing off and restart nothing, until `apelora enable`.
     ///
     /// A power-off, move or start that is under way is finished. It prints the verdict. The exit code is 1 if a
-    /// worker is too old to follow, or a member has not confirmed the release of its network lease.
+    /// worker is too old to follow, or a member that has not failed has not confirmed the release of its network lease.
     Disable(SwitchArgs),
     /// Set this host up to protect a cluster of Incus or LXD, or join it to a host that is set up.
     ///

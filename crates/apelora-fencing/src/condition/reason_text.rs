@@ -156,10 +156,7 @@ impl Obstacle {
             _ => false,
         };
         if confirmation_helps {
-            format!(
-                "{self}. If it is off: `apelora member confirm-off {quoted}`",
-                quoted = shell_quote(member.as_ref())
-            )
+            format!("{self}. If it is off: `apelora member confirm-off {}`", shell_quote(member))
         } else {
             self.to_string()
         }

@@ -60,8 +60,8 @@ impl Situation<'_> {
             };
             let clause = format!(
                 "it has failed {failures} times in {time}. Look at its network and its power. To take it out of \
-                 service once it is Online: `apelora member work start {quoted} --evacuate --reason flapping`",
-                quoted = shell_quote(name.as_ref())
+                 service once it is Online: `apelora member work start {} --evacuate --reason flapping`",
+                shell_quote(name)
             );
             return condition.with_clause(&clause).with_needs_person(true);
         }

@@ -130,8 +130,8 @@ impl Recovery {
                     "may have run"
                 };
                 status.sentence = format!(
-                    "It {ran} when {member} stopped answering. If {member} is off: `apelora member confirm-off {quoted}`.",
-                    quoted = shell_quote(member.as_ref())
+                    "It {ran} when {member} stopped answering. If {member} is off: `apelora member confirm-off {}`.",
+                    shell_quote(member)
                 );
                 status.needs_person = true;
             }

@@ -38,7 +38,9 @@ impl Supervisor {
             (.., Some(reboot)) => {
                 let when = match (reboot, self.wish(now, member)) {
                     (Reboot::Within(left), _) => format!("within {}", format_downtime(left.as_secs())),
-                    (Reboot::Postponed, Some(Err(Unarmed::DryRun))) => "when the dry run ends".to_owned(),
+                    (Reboot::Postponed, Some(Err(Unarmed::DryRun))) => {
+                        "when the dry run ends, unless it is locked".to_owned()
+                    }
                     (Reboot::Postponed, Some(Err(_))) => "when its lock ends".to_owned(),
                     (Reboot::Postponed, _) => "in a moment".to_owned(),
                 };

@@ -1,5 +1,7 @@
 //! `apelora node maintenance add`: holds nodes, plans windows, and amends the caller's own holds.
 
+use std::io::IsTerminal as _;
+
 use apelora_client::api::{MaintenanceEntry, NewMaintenanceEntry};
 use apelora_client::{Client, ClientError};
 use apelora_maintenance::entry_types::{self, POWER_LOCK, SCHEDULED_WINDOW};
@@ -47,12 +49,10 @@ pub(super) fn run(args: MaintenanceAddArgs, environment: EnvVars) -> Result<(), 
     let period = context.period(args.from.as_deref(), args.until.as_deref(), context.now);
     let period = period.map_err(CommandError::usage)?;
     if let Err(doubt) = context.check_passed_start(args.from.as_deref(), args.until.as_deref(), period) {
-        if std::io::IsTerminal::is_terminal(&std::io::stdin()) {
+        if std::io::stdin().is_terminal() {
             return Err(CommandError::usage(doubt));
         }
-        crate::output::print_message(
-            "warning: --from has no date, and has just passed, so it means the next such time",
-        );
+        print_message("warning: --from has no date, and has just passed, so it means the next such time");
     }
     let request = request(&args, period)?;
     let MaintenanceAddArgs { nodes, selection, dry_run, common, .. } = args;

@@ -354,6 +354,10 @@ fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), CommandError> {
                 " It shut down cleanly, and stays on until it has had time to boot. If it hangs: `apelora member end-boot \
                  {member}`."
             ));
+        } else if after.network_lease.as_ref().is_some_and(apelora_client::api::NetworkLease::is_barred) {
+            text.push_str(
+                " Its boot is barred: if it has power, it may now reboot at any moment, without a shutdown.",
+            );
         } else if after.is_offline() && !after.fenced && !released.is_empty() {
             text.push_str(" It is not Online, so it is switched off now, unless none of its running instances could restart elsewhere.");
         } else if after.network_lease.is_some() {

@@ -43,7 +43,7 @@ pub(super) fn run(format: Format, environment: &EnvVars) -> Result<(), CommandEr
         "phase": roster.as_ref().map(|it| it.phase), "generation": roster.as_ref().map(|it| it.generation),
         "port": active.map(|it| it.port), "open_ports": active.map_or(&[][..], |it| &it.open_ports), "members": rows,
     });
-    let mut text = hanging_indent("", &headline(active), terminal_width());
+    let mut text = hanging_indent("", &headline(roster.as_ref()), terminal_width());
     if !rows.is_empty() {
         let table = Table::new(&rows)
             .column("Member", Fit::Full, |row| row.name)
@@ -56,9 +56,16 @@ pub(super) fn run(format: Format, environment: &EnvVars) -> Result<(), CommandEr
     print(format, &text, &json)
 }
 
-fn headline(active: Option<&Roster>) -> String {
-    let Some(roster) = active else {
-        return "The network lease is off. `apelora network-lease enable` switches it on.".to_owned();
+fn headline(roster: Option<&Roster>) -> String {
+    const OFF: &str = "The network lease is off. `apelora network-lease enable` switches it on.";
+    let roster = match roster {
+        Some(roster) if roster.phase == Phase::Off => return OFF.to_owned(),
+        Some(roster) => roster,
+        None => {
+            return format!(
+                "{OFF} This goes by this host's files; on a host that has not joined, see `apelora status`."
+            );
+        }
     };
     let state = match roster.phase {
         Phase::On => "is on",
