@@ -18,12 +18,12 @@ from protect_lease_site import (
     agent_pid,
     has_valve,
     kill_agent_for_good,
-    programs_in_use,
+    runs_installed_program,
     shown,
     sleep_until,
     valve,
 )
-from protect_operator import Job, tokens
+from protect_operator import TOKEN, Job, tokens
 from protect_power import Server
 from protect_setup import SETUP, add_bmc, install, verdict, wait
 from protect_switch import Frames
@@ -33,7 +33,6 @@ YES = {r"\byes\b.*[:?] $": lambda _: "yes"}
 # In seconds: a peer's wait after its last promise, and a barred member's wait before it reboots.
 WAIT, BARRED_REBOOT = 50, 180
 ASK_INTERVAL = 2
-PROGRAM = "/usr/lib/apelora/apelora-lease"
 
 
 def words(screen: str) -> str:
@@ -245,7 +244,7 @@ def a_reinstalled_package_comes_into_use_and_closes_no_valve(lab: Lab) -> None:
         for host in lab.members:
             host.type("apt-get install -y --reinstall ./apelora_*.deb", {})
         for host in lab.members:
-            wait(lambda host=host: programs_in_use(host) == {PROGRAM}, f"{host.name} runs the new program")
+            wait(lambda host=host: runs_installed_program(host), f"{host.name} runs the new program")
         site.all_are_armed()
 
 
@@ -255,9 +254,10 @@ def a_server_that_was_cut_off_is_reinstalled_and_cut_off_again(lab: Lab) -> None
     peer, through = (server.host for server in site.others(dead))
     kill(site, dead)
     with site.unharmed(site.others(dead)):
-        failed, job = site.reinstall(dead), Job(at_most=4)
+        failed, job = site.reinstall(dead), Job(at_most=3)
         job.install(failed.host)
-        job.join(failed.host, job.invite(through, failed.host))
+        # Without a terminal, it asks for no BMC.
+        job.join(failed.host, re.findall(TOKEN, through.run(f"apelora host add {failed.name}"))[0])
         assert "The network lease is on" in job.type(through, "apelora network-lease enable", YES)
         site.all_are_armed()
         peer.run("systemctl restart apelora-lease")

@@ -48,10 +48,10 @@ def agent_pid(host: Host) -> int:
     return int(host.run(f"systemctl show --value --property=MainPID {AGENT}"))
 
 
-def programs_in_use(host: Host) -> set[str]:
-    """The files that the agent and the valve's process run."""
-    pids = "$(systemctl show --value --property=MainPID apelora-lease apelora-valve)"
-    return set(host.attempt(f"for pid in {pids}; do readlink /proc/$pid/exe || echo none; done").stdout.splitlines())
+def runs_installed_program(host: Host) -> bool:
+    """Whether the agent and the valve's process run the file that is installed now."""
+    same = "test /proc/$(systemctl show --value --property=MainPID {})/exe -ef /usr/lib/apelora/apelora-lease"
+    return host.attempt(" && ".join(map(same.format, (AGENT, "apelora-valve.service")))).returncode == 0
 
 
 def kill_agent_for_good(host: Host) -> None:

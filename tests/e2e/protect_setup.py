@@ -39,7 +39,8 @@ def is_protected(host: Host) -> bool:
 
 def knows_it_runs(host: Host, instance: str) -> bool:
     """An instance whose settings no worker has read before the failure is left to a person."""
-    listed = json.loads(host.run("apelora instance list --format json"))
+    # The host's server may still wait for its database.
+    listed = json.loads(host.attempt("apelora instance list --format json").stdout or '{"instances": []}')
     return any(one["name"] == instance and one["activity"] == "running" for one in listed["instances"])
 
 

@@ -412,7 +412,7 @@ fn a_member_whose_link_comes_back_stays_armed() {
     cluster.cut(|a, b| a == 0 || b == 0);
     cluster.run(20);
     cluster.cut(|a, b| (a, b) == (2, 0));
-    cluster.run(3);
+    cluster.run(2);
     cluster.heal();
     cluster.run(5);
     assert_eq!(cluster.report(0).valve, Valve::Open);

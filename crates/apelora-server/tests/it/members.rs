@@ -78,6 +78,7 @@ async fn a_release_counts_only_from_a_report_that_nothing_has_overtaken() {
 
         let released = json!({
             "valve": "released", "is_released": true, "unarmed": "nothing_to_restart", "clause": "why", "unheard": ["s3"],
+            "reboots_within_secs": null, "is_reboot_postponed": false, "needs_locked_peers": true, "has_one_network": true,
         });
         let mut document = report(&ONE_OFFLINE);
         document.members[0].network_lease = serde_json::from_value(released.clone()).unwrap();
