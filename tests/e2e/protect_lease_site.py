@@ -159,7 +159,7 @@ class Site:
         self.all_are_armed()
 
     def reinstall(self, dead: Server) -> Server:
-        """Gives a server whose container has moved a new system disk. It joins Incus again, with its name and address."""
+        """Gives a server whose container has moved a new disk. It joins Incus again, with its name and address."""
         lab, host = self.lab, dead.host
         self.forget_moved_writer(dead)
         lab.cluster.remove(dead.name)

@@ -571,7 +571,6 @@ def a_stale_flag_does_not_let_a_lone_holder_remove_the_valve() -> None:
         closes(site, time.time())
 
 
-
 @scenario
 def members_that_were_opened_by_hand_bar_no_late_one_even_after_a_reboot_without_an_agent() -> None:
     with armed(is_everyone=True) as site:
@@ -590,7 +589,6 @@ def members_that_were_opened_by_hand_bar_no_late_one_even_after_a_reboot_without
         s1.becomes("open")
         flows(site)
         assert "barred" not in s1.text("log")
-
 
 
 @scenario
@@ -651,7 +649,6 @@ def a_disk_that_hangs_closes_no_valve_and_nothing_is_promised_before_it_is_store
         s1.becomes("released")
 
 
-
 @scenario
 def an_armed_member_is_released_when_its_way_becomes_a_tunnel_and_when_tc_redirects() -> None:
     ipsec = "dst 192.0.2.13/32 src 192.0.2.11/32 dir out"
@@ -666,7 +663,10 @@ def an_armed_member_is_released_when_its_way_becomes_a_tunnel_and_when_tc_redire
             "tc qdisc add dev eth1 clsact; tc filter add dev eth1 egress bpf bytecode '1,6 0 0 0'",
             "tc qdisc del dev eth1 clsact",
         ),
-        "through IPsec": (f"ip xfrm policy add {ipsec} tmpl proto esp mode transport level use", "ip xfrm policy flush"),
+        "through IPsec": (
+            f"ip xfrm policy add {ipsec} tmpl proto esp mode transport level use",
+            "ip xfrm policy flush",
+        ),
     }
     with armed() as site:
         s1, since = site.s1, time.time()
@@ -702,7 +702,6 @@ def a_lost_address_releases_nobody_although_there_is_a_default_route() -> None:
         equal(s1.turn(), turn)
 
 
-
 @scenario
 def a_closed_valve_answers_arp_for_its_own_address_and_not_for_a_floating_one() -> None:
     floating = ["192.0.2.100", "192.0.2.101", "2001:db8::100"]
@@ -730,7 +729,9 @@ def a_closed_valve_answers_arp_for_its_own_address_and_not_for_a_floating_one() 
 def a_saved_firewall_cuts_off_neither_a_released_member_nor_the_agent_of_a_closed_one() -> None:
     with armed() as site:
         s1, saved = site.s1, site.s1.root / "nftables.conf"
-        saved.write_text("flush ruleset\n" + s1.sh("for it in inet netdev; do nft list table $it apelora_valve_spare; done"))
+        saved.write_text(
+            "flush ruleset\n" + s1.sh("for it in inet netdev; do nft list table $it apelora_valve_spare; done")
+        )
         s1.signal("KILL", "valve")
         s1.holder.wait(20)
         s1.start_holder()
@@ -743,7 +744,6 @@ def a_saved_firewall_cuts_off_neither_a_released_member_nor_the_agent_of_a_close
         s1.becomes("released")
         s1.sh(f"nft -f {saved}")
         until(lambda: not s1.tables(), 10, "the saved tables are removed")
-
 
 
 if __name__ == "__main__":

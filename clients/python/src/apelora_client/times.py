@@ -21,6 +21,7 @@ class JustPassedError(ValueError):
     """A start without a date has only just passed. ``next_time`` has its next occurrence."""
 
     def __init__(self, message: str, next_time: "Period") -> None:
+        """Keep ``next_time`` beside the message."""
         super().__init__(message)
         self.next_time = next_time
 
