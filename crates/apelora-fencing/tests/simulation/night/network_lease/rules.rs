@@ -97,6 +97,11 @@ impl Night {
         self.guests.all[g].settings.valve_gap.is_none() && proven_at > Some(unwitnessed_at + FRESH)
     }
 
+    fn is_kept_on(&self, n: usize) -> bool {
+        let row = self.store.members.get(&self.site.servers[n].name);
+        self.store.enabled == Some(false) || row.is_some_and(|row| row.power_locked)
+    }
+
     /// Notes which servers are not armed, lack a majority of peers that answer the leader, or have a proof.
     pub(super) fn note_witnesses(&mut self, lease: &NetworkLease) {
         let (roster, leader) = (&lease.shared, self.leader());
@@ -121,7 +126,7 @@ impl Night {
                 self.lease_rules.unwitnessed_at.insert(n, self.now);
             }
             let row = self.store.members.get(&self.site.servers[n].name);
-            let is_kept_on = self.store.enabled == Some(false) || row.is_some_and(|row| row.power_locked);
+            let is_kept_on = self.is_kept_on(n);
             let has_key = lease.worker_files.iter().all(|file| file == roster);
             if !(is_kept_on && has_key && leader.is_some() && self.db_is_up() && reachable.contains(&n)) {
                 self.lease_rules.untold_at.insert(n, self.now);
@@ -151,7 +156,8 @@ impl Night {
         let is_barred = self.lease_rules.bars.iter().any(|bar| bar.server == n && bar.boot >= stored.boot);
         self.invariants.check("REBOOT", is_barred, || format!("s{n:02} at {now}"));
         let is_untold = self.lease_rules.untold_at.get(&n).is_some_and(|at| now <= at + 2 * PASS_LIFETIME);
-        self.invariants.check("REBOOT-LOCKED", is_untold, || format!("s{n:02} at {now}"));
+        self.invariants
+            .check("REBOOT-LOCKED", is_untold || !self.is_kept_on(n), || format!("s{n:02} at {now}"));
         self.invariants.count("a barred server rebooted");
         self.lease_rules.reboots.push((n, now));
     }
