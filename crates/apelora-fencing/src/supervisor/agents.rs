@@ -65,10 +65,12 @@ impl Supervisor {
         if let Some((ticket, _)) = self.agents.awaited.filter(|(_, began)| now >= *began + QUOTE_VALID) {
             self.on_round(now, ticket, None, effects);
         }
+        // A permit lasts for some rounds, and the majority may have gone since.
+        let may_bar = !self.tracker.lacks_majority;
         // A bar that is in doubt waits for the regular round, so that rounds never follow each other without a pause.
         let is_bar_due = self.power_off.as_ref().zip(round.as_deref()).is_some_and(|(power_off, round)| {
             let armed = power_off.barred_boot().map(apelora_lease::Standing::Armed);
-            power_off.is_bar_due(now) && Some(round.standing(power_off.member.as_str())) == armed
+            may_bar && power_off.is_bar_due(now) && Some(round.standing(power_off.member.as_str())) == armed
         });
         let is_due = now >= self.agents.next_at || is_bar_due;
         let is_needed = self.agents.input.is_some() || self.power_off.as_ref().is_some_and(PowerOff::is_bar);
@@ -77,7 +79,7 @@ impl Supervisor {
         }
         let orders = round.filter(|_| now >= self.active_from).map(|round| {
             let mut bars = self.bars_after_proofs(now);
-            if let Some(power_off) = &mut self.power_off {
+            if let Some(power_off) = self.power_off.as_mut().filter(|_| may_bar) {
                 bars.extend(power_off.send_bar(now, &round).map(|boot| (power_off.member.clone(), boot)));
             }
             let bars: Vec<_> = bars.iter().map(|(member, boot)| (member.as_str(), *boot)).collect();
