@@ -199,6 +199,11 @@ impl Night {
                 let bar = self.lease_rules.bars.iter().rfind(|bar| bar.server == n);
                 let has_ended =
                     bar.is_some_and(|bar| !server.runs(at) || server.on_at + server.boot_duration > bar.at);
+                // A later boot has waited at its gate, and the peers may have heard of it since the round.
+                let host = self.network_lease.as_ref().map(|lease| &lease.machines[n].host);
+                let boot =
+                    host.filter(|it| !it.is_opened_by_hand).and_then(|it| Some(it.disk.as_ref()?.boot));
+                let has_ended = has_ended || bar.is_some_and(|bar| boot > Some(bar.boot));
                 let holds = has_ended || server.is_shut(at) || self.hand_excuse(n).is_some();
                 self.invariants.check("PROOF-CUT-OFF", bar.is_some() && holds, || format!("s{n:02} at {at}"));
                 if row.record.is_none() {
