@@ -261,6 +261,22 @@ def test_a_gate_with_the_earlier_check_keeps_working(door, ironic):
     assert seen == ["n1"]
 
 
+def test_a_gate_that_passes_all_arguments_on_gets_the_target(door, ironic):
+    seen = []
+
+    class OwnGate(gate.Gate):
+        def check(self, *arguments, **named):
+            seen.append(arguments[2:])
+            super().check(*arguments, **named)
+
+    class Own(middleware.Middleware):
+        def gate(self, request):
+            return OwnGate(request, self.apelora, self.ironic)
+
+    ask(Own(ironic), "PUT", POWER, json={"target": "power off"})
+    assert seen == [("power off",)]
+
+
 def test_subclasses_of_both_releases_keep_working(door, ironic):
     seen = []
 

@@ -124,7 +124,8 @@ class Middleware:
                 self.gate(request).check_change("boot_into_iso", target.node)
             check = self.gate(request).check
             # A subclass may have the earlier `check(node, action)`.
-            if len(inspect.signature(check).parameters) == 2:
+            kinds = [parameter.kind for parameter in inspect.signature(check).parameters.values()]
+            if len(kinds) == 2 and inspect.Parameter.VAR_POSITIONAL not in kinds:
                 check(target.node, target.action)
             else:
                 check(target.node, target.action, target_of(request.query_string, body))
