@@ -240,7 +240,9 @@ pub(crate) fn time_lapse(factor: u64) -> TimeLapse {
             let began = std::time::Instant::now();
             tokio::task::spawn_blocking(|| std::thread::sleep(Duration::from_millis(2))).await.unwrap();
             let factor = u32::try_from(factor.load(Ordering::Relaxed)).unwrap();
-            tokio::time::advance(began.elapsed().min(Duration::from_millis(10)) * factor).await;
+            // A request needs many turns of the runtime, so a busy machine must not make each turn cost much more.
+            let step = began.elapsed().min(Duration::from_millis(10)) * factor;
+            tokio::time::advance(step.min(Duration::from_millis(40))).await;
         }
     });
     TimeLapse(shared, running)

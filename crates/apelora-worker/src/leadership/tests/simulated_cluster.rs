@@ -53,6 +53,8 @@ async fn two_members_are_heard_and_a_dead_one_delays_nobody() {
     assert!(reading.second.witness(&first).is_some());
     assert_eq!((reading.healing, reading.own_host), (Healing::Off, None));
     assert!(first.leader().is_some() && first.responder_is_alive());
+    // The election of Incus' next leader takes 5.6 of the 7 s, and real handshakes must fit into the rest.
+    pace.set(2);
     site.cluster().hang("s1").unwrap();
     for attempt in 0..3 {
         let began = clock.boot();
