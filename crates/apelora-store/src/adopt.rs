@@ -106,15 +106,19 @@ impl Store {
             let pools = open_for_upgrade(config).await?;
             let install = async {
                 let mut conn = pools.writer(None).await?;
-                for mut statement in guard_statements(conn.engine()) {
-                    // MySQL cannot replace a trigger.
-                    if conn.is_mysql() {
-                        conn.run(format!("DROP TRIGGER IF EXISTS {GUARD_TRIGGER}")).await?;
-                        statement = statement.replacen("OR REPLACE ", "", 1);
-                    }
+                let statements = guard_statements(conn.engine());
+                if conn.is_mysql() {
+                    return replace_mysql_guard(&mut conn, &statements.concat()).await;
+                }
+                // SQLite drops the triggers first. MariaDB needs one statement, which would end a transaction.
+                let is_sqlite = conn.engine() == Engine::Sqlite;
+                if is_sqlite {
+                    conn.begin().await?;
+                }
+                for statement in statements {
                     conn.run(statement).await?;
                 }
-                Ok::<_, DbError>(())
+                if is_sqlite { conn.commit().await } else { Ok(()) }
             };
             match pools.close_after(install).await {
                 Ok(()) => Ok(Ok(())),
@@ -191,7 +195,7 @@ async fn inspect(pools: &Pools, database: &str) -> Result<IronicDatabase, Connec
         stores_all_characters: stores_all_characters(&mut conn).await?,
         missing_rights: missing_rights(&mut conn).await?,
         now: clock::read(&mut conn, 0).await?.utc(),
-        has_guard: has_guard(&mut conn).await?,
+        has_guard: has_trigger(&mut conn, GUARD_TRIGGER).await?,
         ironic_url: if is_adopted { schema::ironic_url(&mut conn).await? } else { None },
     })
 }
@@ -301,14 +305,28 @@ const GUARD_TRIGGER: &str = "apelora_flag_guard";
 /// The name of the flag guard's second trigger, which only SQLite needs.
 const GUARD_SET_TRIGGER: &str = "apelora_flag_guard_set";
 
-async fn has_guard(conn: &mut Conn) -> Result<bool, DbError> {
+/// The name of the trigger that stands in while the guard is replaced on MySQL.
+const GUARD_SPARE_TRIGGER: &str = "apelora_flag_guard_spare";
+
+/// MySQL cannot replace a trigger, so the old one goes only once a second one does its work.
+async fn replace_mysql_guard(conn: &mut Conn, statement: &str) -> Result<(), DbError> {
+    let create = statement.replacen("OR REPLACE ", "", 1);
+    if !has_trigger(conn, GUARD_SPARE_TRIGGER).await? {
+        conn.run(create.replacen(GUARD_TRIGGER, GUARD_SPARE_TRIGGER, 1)).await?;
+    }
+    conn.run(format!("DROP TRIGGER IF EXISTS {GUARD_TRIGGER}")).await?;
+    conn.run(create).await?;
+    conn.run(format!("DROP TRIGGER {GUARD_SPARE_TRIGGER}")).await.map(drop)
+}
+
+async fn has_trigger(conn: &mut Conn, name: &str) -> Result<bool, DbError> {
     let query = match conn.engine() {
         Engine::Sqlite => {
-            format!("SELECT name FROM sqlite_master WHERE type = 'trigger' AND name = '{GUARD_TRIGGER}'")
+            format!("SELECT name FROM sqlite_master WHERE type = 'trigger' AND name = '{name}'")
         }
         Engine::MariaDb => format!(
             "SELECT trigger_name FROM information_schema.triggers WHERE trigger_schema = database() \
-             AND trigger_name = '{GUARD_TRIGGER}'"
+             AND trigger_name = '{name}'"
         ),
         Engine::Postgres => return Ok(false),
     };
@@ -385,13 +403,19 @@ async fn remove_triggers(conn: &mut Conn) -> Result<(), DbError> {
             }
         }
         Engine::MariaDb => {
+            if has_trigger(conn, GUARD_SPARE_TRIGGER).await? {
+                conn.run(format!("DROP TRIGGER {GUARD_SPARE_TRIGGER}")).await?;
+            }
             let Err(error) = conn.run(format!("DROP TRIGGER IF EXISTS {GUARD_TRIGGER}")).await else {
                 return Ok(());
             };
             // With binary logging, most accounts may not drop a trigger, even a missing one. Ignore that
             // error if the trigger is known to be missing. Listing triggers takes the TRIGGER privilege.
             let can_list_triggers = privileges(conn).await?.iter().any(|privilege| privilege == "TRIGGER");
-            if error.class != ErrorClass::Forbidden || !can_list_triggers || has_guard(conn).await? {
+            if error.class != ErrorClass::Forbidden
+                || !can_list_triggers
+                || has_trigger(conn, GUARD_TRIGGER).await?
+            {
                 return Err(error);
             }
         }

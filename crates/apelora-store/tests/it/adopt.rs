@@ -53,6 +53,14 @@ async fn an_adopted_database_is_given_back_as_it_was() {
             store.backfill(10, &mut stamp, &mut |_| {}).await.unwrap();
             Store::install_guard(&lab.config).await.unwrap().unwrap();
             Store::install_guard(&lab.config).await.unwrap().unwrap();
+            if lab.engine == Engine::MariaDb {
+                // As if a replacement on MySQL had been interrupted. The first round repeats it.
+                lab.sql("CREATE TRIGGER apelora_flag_guard_spare BEFORE UPDATE ON nodes FOR EACH ROW SET NEW.id = NEW.id").await;
+                if round == 0 {
+                    lab.sql("DROP TRIGGER apelora_flag_guard").await;
+                    Store::install_guard(&lab.config).await.unwrap().unwrap();
+                }
+            }
             let found = Store::inspect_ironic(&lab.config).await.unwrap();
             assert_eq!((found.has_guard, found.ironic_url.as_deref()), (true, Some("http://ironic:6385")));
             assert_eq!(Store::connect(&lab.config).await.unwrap().ironic_url(), Some("http://ironic:6385"));
