@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use apelora_api::{Availability, Downtime, Downtimes, PERIOD_DAYS, WatchedPeriod};
+use apelora_fencing::MemberName;
 use apelora_fencing::outage::{Cause, Gap, Outage, UnixTime};
 
 use crate::clock::iso;
@@ -19,7 +20,7 @@ pub struct AvailabilityInput<'a> {
     /// Since when the outages and gaps are complete; `None` if the cluster was never watched.
     pub known_since: Option<UnixTime>,
     /// The outages of the last year, including those that have not ended.
-    pub outages: &'a [Outage],
+    pub outages: &'a Spans,
     /// The times of the last year in which the cluster was not watched.
     pub gaps: &'a [Gap],
     /// The names of the members.
@@ -29,7 +30,7 @@ pub struct AvailabilityInput<'a> {
 }
 
 /// One time in which something was down.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 struct Span {
     from: UnixTime,
     until: UnixTime,
@@ -37,33 +38,58 @@ struct Span {
     unplanned_from: UnixTime,
 }
 
-/// Returns the downtime of the last 30, 90 and 365 days.
-pub fn availability(input: &AvailabilityInput<'_>) -> Availability {
-    let now = input.now;
-    let since = input.known_since.unwrap_or(now).min(now);
-    let starts = PERIOD_DAYS.map(|days| (days, now.saturating_sub(u64::from(days) * DAY_SECS).max(since)));
-    let mut servers: BTreeMap<_, Vec<Span>> = input.members.iter().map(|name| (*name, Vec::new())).collect();
-    let mut instances: BTreeMap<_, Vec<Span>> = input.instances.iter().map(|id| (*id, Vec::new())).collect();
-    for outage in input.outages {
-        let Outage { member, server, cause, instances: downtimes, .. } = outage;
-        let unplanned_from = match *cause {
+/// When each server and instance was down. It needs a fraction of the memory of the outages themselves.
+#[derive(Debug, Default)]
+pub struct Spans {
+    servers: BTreeMap<MemberName, Vec<Span>>,
+    /// By project and name.
+    instances: BTreeMap<(String, String), Vec<Span>>,
+}
+
+impl Spans {
+    /// Adds an outage, which need not have ended.
+    pub fn add(&mut self, outage: Outage) {
+        let is_in_doubt = outage.is_in_doubt();
+        let unplanned_from = match outage.cause {
             Cause::Unplanned => 0,
             Cause::Planned(_) => UnixTime::MAX,
             Cause::Overrun(at) => at,
         };
         let span = |from, until: Option<UnixTime>| Span {
             from,
-            until: until.unwrap_or(now).min(now),
+            until: until.unwrap_or(UnixTime::MAX),
             unplanned_from,
         };
-        if let Some(server) = server {
-            servers.entry(member.as_str()).or_default().push(span(server.from, server.until));
+        if let Some(server) = outage.server {
+            self.servers.entry(outage.member).or_default().push(span(server.from, server.until));
         }
-        for it in downtimes.iter().filter(|_| !outage.is_in_doubt()) {
-            instances.entry((&it.project, &it.name)).or_default().push(span(it.from, it.until()));
+        for it in outage.instances.into_iter().filter(|_| !is_in_doubt) {
+            let span = span(it.from, it.until());
+            self.instances.entry((it.project, it.name)).or_default().push(span);
         }
     }
-    let describe = |project: Option<&str>, name: &str, mut spans: Vec<Span>| {
+}
+
+impl FromIterator<Outage> for Spans {
+    fn from_iter<I: IntoIterator<Item = Outage>>(outages: I) -> Self {
+        let mut spans = Self::default();
+        outages.into_iter().for_each(|outage| spans.add(outage));
+        spans
+    }
+}
+
+/// Returns the downtime of the last 30, 90 and 365 days.
+pub fn availability(input: &AvailabilityInput<'_>) -> Availability {
+    let now = input.now;
+    let since = input.known_since.unwrap_or(now).min(now);
+    let starts = PERIOD_DAYS.map(|days| (days, now.saturating_sub(u64::from(days) * DAY_SECS).max(since)));
+    let mut servers: BTreeMap<_, &[Span]> = input.members.iter().map(|name| (*name, &[][..])).collect();
+    servers.extend(input.outages.servers.iter().map(|(name, spans)| (name.as_str(), &spans[..])));
+    let mut instances: BTreeMap<_, &[Span]> = input.instances.iter().map(|id| (*id, &[][..])).collect();
+    instances.extend(input.outages.instances.iter().map(|(id, spans)| ((&*id.0, &*id.1), &spans[..])));
+    let describe = |project: Option<&str>, name: &str, spans: &[Span]| {
+        let mut spans: Vec<_> =
+            spans.iter().map(|span| Span { until: span.until.min(now), ..*span }).collect();
         spans.sort_by_key(|span| span.from);
         let periods = starts.iter().map(|(days, start)| Downtime { days: *days, ..add_up(&spans, *start) });
         Downtimes { project: project.map(str::to_owned), name: name.to_owned(), periods: periods.collect() }

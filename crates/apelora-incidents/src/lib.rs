@@ -10,6 +10,7 @@ mod earlier;
 mod failure;
 mod instances;
 mod markdown;
+mod newest;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -17,10 +18,11 @@ mod tests;
 use apelora_api::{AuditRow, FenceRecord, IncidentDetail, IncidentStart};
 use apelora_fencing::outage::UnixTime;
 
-pub use availability::{AvailabilityInput, YEAR_SECS, availability};
+pub use availability::{AvailabilityInput, Spans, YEAR_SECS, availability};
 pub use clock::{format_offset, iso, unix_time, utc};
 pub use failure::{Failure, PastProof, failures, id, id_in, parse_id};
 pub use markdown::{limit_word, markdown};
+pub use newest::Newest;
 pub use steps::is_refusal_during_boot;
 
 /// Describes a failure with its steps.

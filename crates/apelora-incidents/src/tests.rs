@@ -181,7 +181,7 @@ fn the_instances_of_a_server_that_answers_are_not_called_down() {
     let input = AvailabilityInput {
         now: T + 40,
         known_since: Some(T),
-        outages: &outages,
+        outages: &outages.iter().cloned().collect(),
         gaps: &[],
         members: &[],
         instances: &[],
@@ -217,7 +217,7 @@ fn downtime_is_split_by_period_and_cause() {
     let input = AvailabilityInput {
         now,
         known_since: Some(T),
-        outages: &outages,
+        outages: &outages.iter().cloned().collect(),
         gaps: &[Gap { from: now - 50 * DAY, until: now - 49 * DAY }],
         members: &["s1", "s3"],
         instances: &[("shop", "db")],
@@ -245,4 +245,18 @@ fn downtime_is_split_by_period_and_cause() {
 
     let never = availability(&AvailabilityInput { known_since: None, ..input });
     assert_eq!((never.periods[0].watched_secs, never.periods[0].unknown_secs), (0, 30 * DAY));
+}
+
+#[test]
+fn each_page_equals_that_part_of_all_failures() {
+    let at = |number: u64| T + number * 7 % 20 * DAY;
+    let cause = |number: u64| if number.is_multiple_of(3) { Cause::Planned(0) } else { Cause::Unplanned };
+    let outages: Vec<_> = (0..20).map(|n| outage(at(n), Some(at(n) + 300), cause(n))).collect();
+    let proofs = vec![proof(1, at(3) + 50), proof(2, at(4) + 50), proof(3, at(5) + 5_000)];
+    let all = failures(outages.clone(), proofs.clone());
+    for (index, first) in all.iter().enumerate() {
+        let mut newest = Newest::new(3, |key: (u64, &str)| key <= first.key());
+        outages.iter().for_each(|outage| newest.add(outage.clone()));
+        assert_eq!(newest.finish(proofs.clone()), all[index..all.len().min(index + 3)]);
+    }
 }

@@ -53,6 +53,7 @@ pub(crate) struct App {
     audit_retention: Option<Duration>,
     has_majority: bool,
     refusals: Arc<Repeats<RefusedRequest>>,
+    history_turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// The caller of a request, the negotiated version and the policy rule of the endpoint.
@@ -74,7 +75,13 @@ impl App {
             audit_retention: config.audit_retention,
             has_majority: true,
             refusals: Arc::default(),
+            history_turn: Arc::default(),
         }
+    }
+
+    /// Waits until no other request reads the outages of all members. Several would take all processors, and much memory.
+    pub(crate) async fn history_turn(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.history_turn.lock().await
     }
 
     pub(crate) const fn audit_retention(&self) -> Option<Duration> {

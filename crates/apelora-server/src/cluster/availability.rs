@@ -3,11 +3,11 @@
 use apelora_api::Availability;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::status::MemberStatus;
-use apelora_incidents::{AvailabilityInput, YEAR_SECS};
+use apelora_incidents::{AvailabilityInput, Spans, YEAR_SECS};
 use apelora_store::OpenOutages;
 
 use super::extractors::{AllowedRequest, Json};
-use super::incidents::{all_outages, kept_since};
+use super::incidents::{each_outage, kept_since};
 use crate::app::store_error;
 use crate::error::ApiError;
 
@@ -20,13 +20,14 @@ use crate::error::ApiError;
 )]
 pub(super) async fn show(call: AllowedRequest) -> Result<Json<Availability>, ApiError> {
     call.request.query().deny_unknown(&[])?;
-    let store = call.app.store();
+    let (store, _turn) = (call.app.store(), call.app.history_turn().await);
     let OpenOutages { now, tracker } = store.open_outages().await.map_err(store_error)?;
     let year_ago = now.saturating_sub(YEAR_SECS);
     let mut gaps = store.watch_gaps(year_ago).await.map_err(store_error)?;
     gaps.extend(tracker.present_gap(now));
     let known_since = tracker.watched.map(|(first, _)| first.max(kept_since(&call.app, now)));
-    let outages = all_outages(&call.app, tracker.open, None, year_ago).await?;
+    let mut outages = Spans::default();
+    each_outage(&call.app, tracker.open, None, year_ago, |outage| outages.add(outage)).await?;
     let snapshot = call.app.snapshot().await?;
     let listed = snapshot.report().into_iter().flat_map(|report| &report.members);
     let is_member =

@@ -6,7 +6,7 @@ use std::ops::Range;
 use apelora_api::{AuditRow, FenceRecord, IncidentDetail, Incidents};
 use apelora_fencing::MemberName;
 use apelora_fencing::outage::{Outage, UnixTime, WATCH_RESUMED};
-use apelora_incidents::{Failure, PastProof, failures, iso, parse_id, unix_time, utc};
+use apelora_incidents::{Failure, Newest, PastProof, iso, parse_id, unix_time, utc};
 use apelora_store::{AuditQuery, OpenOutages, ProofQuery, RecordQuery};
 use axum::extract::Path;
 
@@ -46,10 +46,11 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Json<Incidents>, ApiErr
     let marker = args.text("marker")?.map(|id| parse_id(id).ok_or_else(bad_marker)).transpose()?;
     let limit = args.limit(PAGE_MAX)? as usize;
     let only_open = args.bool("open")?.unwrap_or(false);
+    let _turn = if member.is_none() && !only_open { Some(call.app.history_turn().await) } else { None };
     let open = call.app.store().open_outages().await.map_err(store_error)?;
     let (now, not_watched_since) = (open.now, open.tracker.present_gap(open.now).map(|gap| iso(gap.from)));
-    let mut all = read_failures(&call.app, open, member.as_ref(), only_open).await?;
-    all.retain(|failure| marker.is_none_or(|marker| failure.key() < marker));
+    let newest = Newest::new(limit + 1, |key: (UnixTime, &str)| marker.is_none_or(|marker| key < marker));
+    let all = read_failures(&call.app, open, member.as_ref(), only_open, newest).await?;
     let incidents: Vec<_> = all.iter().take(limit).map(|failure| failure.summary(now)).collect();
     let last = incidents.last().filter(|_| all.len() > limit);
     let next = last.map(|last| args.next_page_url(&call.base, INCIDENTS, &last.id));
@@ -76,29 +77,33 @@ pub(super) async fn show(
     let key = parse_id(&id).ok_or_else(not_found)?;
     let member = member_name(key.1).map_err(|_| not_found())?;
     let open = call.app.store().open_outages().await.map_err(store_error)?;
-    let (now, all) = (open.now, read_failures(&call.app, open, Some(&member), false).await?);
-    let failure = all.iter().find(|failure| failure.key() == key).ok_or_else(not_found)?;
+    let (now, newest) = (open.now, Newest::new(1, |other: (UnixTime, &str)| other == key));
+    let failure =
+        read_failures(&call.app, open, Some(&member), false, newest).await?.pop().ok_or_else(not_found)?;
     let window = failure.window(now);
     let rows = audit_rows(&call.app, &member, &window).await?;
     let records = records(&call.app, &member, &window).await?;
-    Ok(Json(apelora_incidents::detail(failure, &rows, records, now)))
+    Ok(Json(apelora_incidents::detail(&failure, &rows, records, now)))
 }
 
-/// Adds the outages that have ended at `since` or later to those that were `open` a moment ago.
-pub(super) async fn all_outages(
+/// Gives `take` the outages that have ended at `since` or later, and the others that were `open` a moment ago.
+pub(super) async fn each_outage(
     app: &App,
     mut open: Vec<Outage>,
     member: Option<&MemberName>,
     since: UnixTime,
-) -> Result<Vec<Outage>, ApiError> {
-    let mut ended = app.store().ended_incidents(member, since).await.map_err(store_error)?;
-    ended.extend(app.store().ended_downtimes(member, since).await.map_err(store_error)?);
+    mut take: impl FnMut(Outage) + Send,
+) -> Result<(), ApiError> {
     let is_same = |a: &Outage, b: &Outage| {
         (a.noticed_at, &a.member, a.server.is_some()) == (b.noticed_at, &b.member, b.server.is_some())
     };
-    open.retain(|outage| !ended.iter().any(|other| is_same(outage, other)));
-    ended.extend(open);
-    Ok(ended)
+    let mut take_ended = |ended: Outage| {
+        open.retain(|outage| !is_same(outage, &ended));
+        take(ended);
+    };
+    app.store().each_ended_outage(member, since, &mut take_ended).await.map_err(store_error)?;
+    open.into_iter().for_each(take);
+    Ok(())
 }
 
 /// Returns the time before which audit rows may have been deleted.
@@ -106,16 +111,20 @@ pub(super) fn kept_since(app: &App, now: UnixTime) -> UnixTime {
     app.audit_retention().map_or(0, |age| now.saturating_sub(age.as_secs()))
 }
 
-/// Returns the failures of `member` or of all members, newest first.
+/// Returns the `newest` failures of `member` or of all members.
 async fn read_failures(
     app: &App,
     OpenOutages { now, tracker }: OpenOutages,
     member: Option<&MemberName>,
     only_open: bool,
+    mut newest: Newest<impl Fn((UnixTime, &str)) -> bool + Send>,
 ) -> Result<Vec<Failure>, ApiError> {
-    let (mut outages, mut proofs) = (tracker.open, Vec::new());
-    if !only_open {
-        outages = all_outages(app, outages, member, 0).await?;
+    let (mut open, mut proofs) = (tracker.open, Vec::new());
+    open.retain(|outage| member.is_none_or(|member| outage.member == *member));
+    if only_open {
+        open.into_iter().for_each(|outage| newest.add(outage));
+    } else {
+        each_outage(app, open, member, 0, |outage| newest.add(outage)).await?;
         let query = ProofQuery { member: member.cloned(), before: None, limit: u32::MAX };
         let stored = app.store().proofs(&query).await.map_err(store_error)?.into_iter();
         proofs.extend(stored.map(|it| PastProof {
@@ -126,8 +135,7 @@ async fn read_failures(
         // Proofs outlive the audit rows that tell their story.
         proofs.retain(|proof| proof.at >= kept_since(app, now));
     }
-    outages.retain(|outage| member.is_none_or(|member| outage.member == *member));
-    Ok(failures(outages, proofs))
+    Ok(newest.finish(proofs))
 }
 
 /// Reads the audit rows in `window` about the member, its nodes and the whole cluster, oldest first.

@@ -20,6 +20,9 @@ use crate::engine::{Conn, DbError, DbTime, clock};
 use crate::table::{audit, change_feed};
 use crate::{AuditQuery, CellKind, Direction, Store, StoreError};
 
+/// How many rows of evidence are read and parsed before other tasks get their turn.
+const ROWS_AT_ONCE: u64 = 100;
+
 /// A sample, and when it was taken. It may have waited for the database since then.
 pub type TimedSample<'a> = (&'a Sample, Instant);
 
@@ -51,13 +54,17 @@ impl Store {
         Box::pin(self.evidence_since(INCIDENT_ENDED, member, since))
     }
 
-    /// Reads the other outages that have ended at `since` or later.
-    pub fn ended_downtimes<'a>(
+    /// Gives `take` each outage that has ended at `since` or later. Only a few are in memory at a time.
+    pub fn each_ended_outage<'a>(
         &'a self,
         member: Option<&'a MemberName>,
         since: UnixTime,
-    ) -> BoxFuture<'a, Result<Vec<Outage>, StoreError>> {
-        Box::pin(self.evidence_since(DOWNTIME_ENDED, member, since))
+        take: &'a mut (dyn FnMut(Outage) + Send),
+    ) -> BoxFuture<'a, Result<(), StoreError>> {
+        Box::pin(async move {
+            self.each_evidence(INCIDENT_ENDED, member, since, take).await?;
+            self.each_evidence(DOWNTIME_ENDED, member, since, take).await
+        })
     }
 
     /// Reads the times without a watching leader that have ended at `since` or later.
@@ -65,20 +72,46 @@ impl Store {
         Box::pin(self.evidence_since(WATCH_RESUMED, None, since))
     }
 
-    /// Reads the evidence of the audit rows of one action. Rows that only a newer version can read are left out.
-    async fn evidence_since<T: DeserializeOwned>(
+    async fn evidence_since<T: DeserializeOwned + Send>(
         &self,
         action: &str,
         member: Option<&MemberName>,
         since: UnixTime,
     ) -> Result<Vec<T>, StoreError> {
+        let mut all = Vec::new();
+        self.each_evidence(action, member, since, &mut |evidence| all.push(evidence)).await?;
+        Ok(all)
+    }
+
+    /// Reads the evidence of the audit rows of one action. Rows that only a newer version can read are left out.
+    async fn each_evidence<T: DeserializeOwned>(
+        &self,
+        action: &str,
+        member: Option<&MemberName>,
+        since: UnixTime,
+        take: &mut (dyn FnMut(T) + Send),
+    ) -> Result<(), StoreError> {
         let mut conn = self.list_reader().await?;
-        let query = AuditQuery { action: Some(action.to_owned()), ..AuditQuery::default() };
-        let mut select = audit::select_candidates(conn.engine(), &query);
-        select.column("evidence").and_where(audit::unindexed(Expr::col("at").gte(db_time(since).utc())));
-        select.and_where_option(member.map(|name| conn.engine().secondary_filter("member", name.as_str())));
-        let rows = conn.fetch_rows(audit::TABLE, &select, &[CellKind::Json]).await?;
-        Ok(rows.filter_map(|mut row| serde_json::from_str(&row.opt_text()?).ok()).collect())
+        let mut query = AuditQuery { action: Some(action.to_owned()), ..AuditQuery::default() };
+        loop {
+            let mut select = audit::select_candidates(conn.engine(), &query);
+            select
+                .columns(["seq", "evidence"])
+                .and_where(audit::unindexed(Expr::col("at").gte(db_time(since).utc())))
+                .and_where_option(member.map(|name| conn.engine().secondary_filter("member", name.as_str())))
+                .limit(ROWS_AT_ONCE);
+            let mut count = 0;
+            for mut row in conn.fetch_rows(audit::TABLE, &select, &[CellKind::Int, CellKind::Json]).await? {
+                (query.after, count) = (Some(row.int()?), count + 1);
+                if let Some(evidence) = row.opt_text().and_then(|text| serde_json::from_str(&text).ok()) {
+                    take(evidence);
+                }
+            }
+            if count < ROWS_AT_ONCE {
+                return Ok(());
+            }
+            tokio::task::yield_now().await;
+        }
     }
 }
 

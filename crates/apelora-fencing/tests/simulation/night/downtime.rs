@@ -119,7 +119,7 @@ fn the_reported_downtime_contains_the_true_one_and_little_more() {
         let input = AvailabilityInput {
             now: END / 1_000,
             known_since: Some(0),
-            outages: &outages,
+            outages: &outages.iter().cloned().collect(),
             gaps: &[],
             members: &[],
             instances: &[],

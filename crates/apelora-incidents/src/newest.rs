@@ -1,0 +1,48 @@
+//! Finds one page of failures among any number of outages, and keeps the instances only of that page.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+use apelora_fencing::MemberName;
+use apelora_fencing::outage::{Outage, UnixTime};
+
+use crate::{Failure, PastProof, failures};
+
+/// Collects the newest failures whose [keys](Failure::key) pass a filter.
+#[derive(Debug)]
+pub struct Newest<F> {
+    is_wanted: F,
+    count: usize,
+    /// All outages of servers. Those beyond the page still cover proofs, and end the windows of their neighbours.
+    outages: Vec<Outage>,
+    /// The key and index of each outage that still has its instances, the oldest on top.
+    whole: BinaryHeap<Reverse<(UnixTime, MemberName, usize)>>,
+}
+
+impl<F: Fn((UnixTime, &str)) -> bool> Newest<F> {
+    /// Begins to look for `count` failures.
+    pub const fn new(count: usize, is_wanted: F) -> Self {
+        Self { is_wanted, count, outages: Vec::new(), whole: BinaryHeap::new() }
+    }
+
+    /// Takes an outage. They may come in any order.
+    pub fn add(&mut self, mut outage: Outage) {
+        if outage.is_incident() && (self.is_wanted)((outage.noticed_at, outage.member.as_str())) {
+            self.whole.push(Reverse((outage.noticed_at, outage.member.clone(), self.outages.len())));
+        } else {
+            outage.instances = Vec::new();
+        }
+        self.outages.extend(outage.server.is_some().then_some(outage));
+        if self.whole.len() > self.count
+            && let Some(Reverse((.., oldest))) = self.whole.pop()
+        {
+            self.outages[oldest].instances = Vec::new();
+        }
+    }
+
+    /// Returns the failures as [`failures`] does.
+    pub fn finish(self, proofs: Vec<PastProof>) -> Vec<Failure> {
+        let all = failures(self.outages, proofs).into_iter();
+        all.filter(|failure| (self.is_wanted)(failure.key())).take(self.count).collect()
+    }
+}
