@@ -52,11 +52,10 @@ pub(crate) fn check(files: &Files, before: &Items, after: &Items) -> Result<(), 
         }
     }
     let has_others = before.keys().filter(|key| matches!(key, Key::Host(_))).count() > 1;
-    // A site whose map lacks a password already may give them to the worker in another way.
-    if has_others
-        && missing_password(installation, before).is_none()
-        && let Some((member, name)) = missing_password(installation, after)
-    {
+    let (lacked, lacks) = (missing_passwords(installation, before), missing_passwords(installation, after));
+    // A site whose map lacks a password already may give new ones to the worker in another way.
+    let is_refused = |(_, name): &&(String, String)| lacked.is_empty() || has_password(before, name);
+    if has_others && let Some((member, name)) = lacks.iter().find(is_refused) {
         return Err(CommandError::usage(format_args!(
             "the BMC of {member} would lack its password {name}. Put that into {PASSWORDS_FILE}, or get the files back with \
              `apelora config revert`"
@@ -83,15 +82,17 @@ pub(crate) fn check(files: &Files, before: &Items, after: &Items) -> Result<(), 
     if edits.keys().any(needs_loading) { check_settings(files, &settings, after) } else { Ok(()) }
 }
 
-/// Finds a member of the BMC map whose password is not among `items`, and that password's name.
-fn missing_password(installation: &Installation, items: &Items) -> Option<(String, String)> {
-    let map = BmcMap::parse(&map_file(installation, items)?.1, &[]).ok()?;
-    let has = |name: &str| {
-        [Key::Password, Key::WorkerVariable].iter().any(|key| items.contains_key(&key(name.to_owned())))
-    };
-    map.iter().find_map(|(member, entry)| {
-        Some((member.to_string(), entry.secrets().find(|it| !has(it.as_str()))?.as_str().to_owned()))
-    })
+fn has_password(items: &Items, name: &str) -> bool {
+    [Key::Password, Key::WorkerVariable].iter().any(|key| items.contains_key(&key(name.to_owned())))
+}
+
+/// Finds the members of the BMC map whose passwords are not among `items`, each with that password's name.
+pub(crate) fn missing_passwords(installation: &Installation, items: &Items) -> Vec<(String, String)> {
+    let map = map_file(installation, items).and_then(|(_, map)| BmcMap::parse(&map, &[]).ok());
+    let needed = map.iter().flat_map(BmcMap::iter).flat_map(|(member, entry)| {
+        entry.secrets().map(|name| (member.to_string(), name.as_str().to_owned()))
+    });
+    needed.filter(|(_, name)| !has_password(items, name)).collect()
 }
 
 /// Returns this host's settings as they are after `edits`.
