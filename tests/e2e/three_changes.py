@@ -159,7 +159,7 @@ def maintainer_script(lab, host, name, action):
 def purge(lab):
     for host in (1, 2):
         files = lab.files(host)
-        for name in ("host-login.json", "host-accounts", "https-key.pem", "worker.env.before-share"):
+        for name in ("host-login.json", "host-accounts", "https-server.pem", "worker.env.before-1"):
             (files / "etc/apelora" / name).touch()
         maintainer_script(lab, host, "prerm", "remove")
         (files / "run/bin/apelora-galera").unlink()

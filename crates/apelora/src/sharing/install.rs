@@ -175,20 +175,31 @@ impl Install<'_> {
                 Key::Setting(_) => installation.file(NAMES[0]),
                 Key::ServerVariable(_) => installation.file(NAMES[1]),
                 Key::WorkerVariable(_) => installation.file(NAMES[2]),
-                // Every file there would count as a policy.
-                Key::File(name) if !name.contains("policy.d/") => installation.file(name),
+                Key::File(name) => installation.file(name),
                 Key::Password(_) => passwords_path(installation, settings),
                 _ => return None,
             };
             is_foreign(key, &path).then_some(path)
         });
-        let free = |original: PathBuf| {
-            let mut names =
-                (1..).map(|number: u32| original.with_added_extension(format!("before-{number}")));
-            Some((names.find(|name| !local.files.contains_key(name))?, original.clone()))
-        };
-        originals.filter_map(free).collect()
+        originals.filter_map(|original| Some((free_copy_name(&original)?, original))).collect()
     }
+}
+
+/// Returns a name for the copy of a file that is about to be replaced.
+pub(crate) fn free_copy_name(original: &Path) -> Option<PathBuf> {
+    let name = original.file_name()?.to_string_lossy();
+    // Every other file in that folder would count as a policy.
+    let dot = if original.parent()?.ends_with("policy.d") { "." } else { "" };
+    let mut paths = (1..).map(|number: u32| original.with_file_name(format!("{dot}{name}.before-{number}")));
+    paths.find(|path| path.symlink_metadata().is_err())
+}
+
+/// Whether Apelora gives this name to the copy of a replaced file. A person's copy may be `users.before-20270115`.
+pub(crate) fn is_kept_copy(name: &str) -> bool {
+    let is_count =
+        |text: &str| !text.starts_with(['0', '+']) && text.parse::<u16>().is_ok_and(|count| count < 1_000);
+    name.rsplit_once(".before-")
+        .is_some_and(|(_, end)| end == "join" || is_count(end.trim_start_matches("join-")))
 }
 
 /// Files with their contents and readers.
@@ -211,4 +222,25 @@ pub(crate) fn readers_of(edits: &Edits, settings: &Settings, files: &Files) -> B
         _ => Vec::new(),
     });
     units.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_own_copies_are_recognised() {
+        for name in ["users.before-1", "worker.env.before-join", "bmc.json.before-join-12"] {
+            assert!(is_kept_copy(name), "{name}");
+        }
+        for name in ["users.before-upgrade", "users.before-2027", "users.before-01", "users.before-1.txt"] {
+            assert!(!is_kept_copy(name), "{name}");
+        }
+    }
+
+    #[test]
+    fn the_copy_of_a_policy_is_hidden() {
+        let copy = free_copy_name(Path::new("/nowhere/policy.d/site.yaml"));
+        assert_eq!(copy.unwrap(), Path::new("/nowhere/policy.d/.site.yaml.before-1"));
+    }
 }

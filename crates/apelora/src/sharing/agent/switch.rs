@@ -13,7 +13,7 @@ use crate::command_error::CommandError;
 use crate::commands::refresh_join_file;
 use crate::local::programs::{self, SERVER, WORKER};
 use crate::local::snapshot::Snapshot;
-use crate::sharing::install::Install;
+use crate::sharing::install::{Install, is_kept_copy};
 use crate::sharing::state::{Finisher, Joined, PROPOSAL};
 
 impl Agent {
@@ -69,7 +69,7 @@ impl Agent {
         if local.galera.is_some() {
             programs::galera(&["leave"])?;
         }
-        let is_copy = |name: &str| name.contains(".before-") || ["join.json", HOST_ACCOUNTS].contains(&name);
+        let is_copy = |name: &str| is_kept_copy(name) || ["join.json", HOST_ACCOUNTS].contains(&name);
         let copies = local
             .files
             .keys()
