@@ -59,6 +59,7 @@ pub mod stored_rows;
 pub mod strict_json;
 pub mod supervisor;
 pub mod time;
+pub mod upkeep;
 pub mod wait;
 pub mod worker_report;
 pub mod write;

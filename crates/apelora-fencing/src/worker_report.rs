@@ -44,6 +44,8 @@ pub struct WorkerReport {
     pub knows_cut_off: bool,
     /// The members whose agents of the network lease answer the worker; `None` if it has no roster that is in use.
     pub agents: Option<Vec<MemberName>>,
+    /// The backups and certificates of its host.
+    pub upkeep: crate::upkeep::Upkeep,
 }
 
 /// A host, which may be a member of the cluster.

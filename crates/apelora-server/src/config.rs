@@ -121,6 +121,8 @@ pub struct ServerConfig {
     pub doubtful_settings: Vec<String>,
     /// Is false while this host's accounts are older than those of the other hosts. Logins wait for it.
     pub has_caught_up: Option<tokio::sync::watch::Receiver<bool>>,
+    /// The backups and certificates of this host, for the verdict.
+    pub upkeep: Option<tokio::sync::watch::Receiver<apelora_fencing::upkeep::Upkeep>>,
 }
 
 impl ServerConfig {
@@ -142,6 +144,7 @@ impl ServerConfig {
             settings: Vec::new(),
             doubtful_settings: Vec::new(),
             has_caught_up: None,
+            upkeep: None,
         }
     }
 

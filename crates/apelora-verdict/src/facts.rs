@@ -8,6 +8,7 @@ use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::status::{AwayInstances, InstanceStatus, MapStatus, MemberStatus};
 use apelora_fencing::stored_rows::DoubleRun;
+use apelora_fencing::upkeep::Upkeep;
 use apelora_fencing::wait::Wait;
 use apelora_fencing::worker_report::WorkerReport;
 use apelora_fencing::{MemberName, Product, ProofKind, ReasonCode};
@@ -31,6 +32,10 @@ pub struct Facts<'a> {
     pub has_targets: bool,
     /// A sentence for each setting that has two readings.
     pub doubtful_settings: &'a [String],
+    /// The backups and certificates of the server that gives the verdict.
+    pub own_upkeep: Option<&'a Upkeep>,
+    /// The Unix time, for the dates of backups and certificates.
+    pub now: i64,
 }
 
 /// Whether a leader watches the cluster. The texts explain the problem and its remedy in whole sentences.

@@ -93,6 +93,8 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
         (&["roster_changing"], "The roster is being changed."),
         (&["roster_outdated"], "The network lease has to be enabled again."),
         (&["no_shutdown_lock"], "A clean reboot would be switched off."),
+        (&["backup_failing"], "The daily backup fails."),
+        (&["certificate_ends"], "A certificate has to be renewed."),
         (
             &["configuration_unavailable", "host_behind", "host_edited", "agent_silent"],
             "The hosts' configurations may differ.",

@@ -4,9 +4,9 @@ use apelora_api::{Brief, Finding, HoldSummary, Level, OpenEnum, Status};
 use apelora_maintenance::entry_types::POWER_LOCK;
 
 use crate::findings::finding;
-use crate::{Facts, LeaderView, notes};
+use crate::{Facts, LeaderView, notes, upkeep};
 
-/// Returns the verdict of a site without a cluster. Of `facts`, only the targets, the settings and the database's majority count.
+/// Returns the verdict of a site without a cluster. Nothing that `facts` say about members counts.
 pub fn verdict_on_holds(facts: &Facts<'_>, holds: HoldSummary) -> Status {
     let mut findings = Vec::new();
     let mut headline = headline(&holds);
@@ -18,6 +18,7 @@ pub fn verdict_on_holds(facts: &Facts<'_>, holds: HoldSummary) -> Status {
     }
     findings.extend(overdue(&holds));
     findings.extend(notes::about_settings(facts));
+    findings.extend(upkeep::findings(facts));
     findings.extend(notes::about_messages(facts, "a hold is placed or released"));
     findings.sort_by_key(|finding: &Finding| std::cmp::Reverse(finding.level.known()));
     Status {

@@ -20,6 +20,7 @@ mod notes;
 mod protection;
 mod succession;
 mod text;
+mod upkeep;
 mod valves;
 mod ways;
 
@@ -29,6 +30,7 @@ use apelora_fencing::ProofKind;
 pub use capacity::capacity;
 pub use facts::{CurrentPass, Facts, LeaderView, Server};
 pub use holds::verdict_on_holds;
+pub use upkeep::backup_age;
 
 use crate::findings::finding;
 use crate::instances::Placed;
@@ -72,6 +74,7 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
     };
     findings.extend(hosts::about_configuration(facts));
     findings.extend(notes::about_settings(facts));
+    findings.extend(upkeep::findings(facts));
     findings.extend(notes::about_messages(facts, "this verdict changes"));
     findings.sort_by_key(|finding| (std::cmp::Reverse(finding.level.known()), !finding.needs_person));
     let servers: Vec<_> = facts

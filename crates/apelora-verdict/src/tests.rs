@@ -5,6 +5,7 @@ mod first_glance;
 mod hosts;
 mod lxd;
 mod network_lease;
+mod upkeep;
 
 use apelora_fencing::Product;
 use apelora_fencing::cluster_view::ListedStatus;
@@ -207,6 +208,8 @@ impl Cluster {
             shared: self.shared.as_ref(),
             has_targets: true,
             doubtful_settings: &[],
+            own_upkeep: None,
+            now: 0,
         })
     }
 

@@ -62,6 +62,8 @@ pub struct WorkerConfig {
     pub intervals: Intervals,
     /// Is false while this host's configuration is older than that of the other hosts. The worker then takes no lead.
     pub has_caught_up: Option<tokio::sync::watch::Receiver<bool>>,
+    /// The backups and certificates of this host, for the worker's report.
+    pub upkeep: Option<tokio::sync::watch::Receiver<apelora_fencing::upkeep::Upkeep>>,
 }
 
 /// Connection to the Incus cluster, and facts about it that the operator attests.
@@ -210,6 +212,7 @@ impl WorkerConfig {
             effective_settings: Vec::new(),
             intervals: Intervals::default(),
             has_caught_up: None,
+            upkeep: None,
         }
     }
 

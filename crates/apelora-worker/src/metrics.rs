@@ -353,6 +353,11 @@ impl Metrics {
         }
     }
 
+    /// When the certificate that a member's BMC has presented to this leader expires.
+    pub(crate) fn certificate_expiry(&self, member: &MemberName) -> Option<i64> {
+        Some(self.certificate_expiry.get(&[("member", member.as_str().to_owned())])?.get())
+    }
+
     /// Updates the leadership gauges. If `epoch` is `None` (not leading), also resets the cluster gauges.
     pub(crate) fn set_leader(&self, epoch: Option<Epoch>) {
         self.leader.set(i64::from(epoch.is_some()));

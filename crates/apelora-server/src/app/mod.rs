@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::status::SettingStatus;
+use apelora_fencing::upkeep::Upkeep;
 use apelora_maintenance::{NodeFacts, RefusedRequest, Stamp};
 use apelora_store::{
     ChangeError, ChangedNode, Conflict, LockedRow, NodeChange, NodeColumn, NodeKey, NodeRow, Store,
@@ -49,6 +50,7 @@ pub(crate) struct App {
     host: String,
     settings: Vec<SettingStatus>,
     doubtful_settings: Vec<String>,
+    upkeep: Option<tokio::sync::watch::Receiver<Upkeep>>,
     /// How long audit rows are kept; `None` if for ever.
     audit_retention: Option<Duration>,
     has_majority: bool,
@@ -72,6 +74,7 @@ impl App {
             host: config.host.clone(),
             settings: config.settings.clone(),
             doubtful_settings: config.doubtful_settings.clone(),
+            upkeep: config.upkeep.clone(),
             audit_retention: config.audit_retention,
             has_majority: true,
             refusals: Arc::default(),
@@ -120,6 +123,10 @@ impl App {
     /// Returns a sentence for each setting that has two readings.
     pub(crate) fn doubtful_settings(&self) -> &[String] {
         &self.doubtful_settings
+    }
+
+    pub(crate) fn upkeep(&self) -> Upkeep {
+        self.upkeep.as_ref().map(|upkeep| upkeep.borrow().clone()).unwrap_or_default()
     }
 
     /// Returns the effective settings. They do not contain the values of secrets.

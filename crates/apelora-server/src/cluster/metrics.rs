@@ -108,6 +108,8 @@ pub(crate) struct ClusterGauges {
     has_leader: Gauge,
     /// The age of the leader's report. Absent before the first report.
     status_age: Family<NoLabels, Gauge<f64, AtomicU64>>,
+    /// The age of the last good backup. Absent if none is known.
+    backup_age: Family<NoLabels, Gauge<f64, AtomicU64>>,
     /// The exit code of `apelora status`.
     verdict: Gauge,
     needs_person: Gauge,
@@ -128,6 +130,8 @@ impl ClusterGauges {
         registry.register("cluster_leader", help, gauges.has_leader.clone());
         let help = "Time since a leader published its status; missing before the first one";
         registry.register_with_unit("cluster_status_age", help, Unit::Seconds, gauges.status_age.clone());
+        let help = "Time since Apelora wrote a good backup on a running host; missing if it knows none";
+        registry.register_with_unit("backup_age", help, Unit::Seconds, gauges.backup_age.clone());
         let help =
             "The verdict, as the exit code of `apelora status`: 0 protected, 1 at risk, 2 down, 3 unknown";
         registry.register("cluster_verdict", help, gauges.verdict.clone());
@@ -151,6 +155,10 @@ impl ClusterGauges {
         self.status_age.clear();
         if let Some(age) = snapshot.report_age() {
             self.status_age.get_or_create(&NoLabels {}).set(age.as_secs_f64());
+        }
+        self.backup_age.clear();
+        if let Some(age) = snapshot.judge(apelora_verdict::backup_age) {
+            self.backup_age.get_or_create(&NoLabels {}).set(age.as_secs_f64());
         }
         let to_i64 = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         let status = snapshot.status();

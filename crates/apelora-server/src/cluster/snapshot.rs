@@ -14,6 +14,7 @@ use apelora_fencing::ids::{HolderId, MemberName};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::status::{MappedStatus, MemberStatus, PassStatus, StatusDocument, ValueSource};
 use apelora_fencing::time::format_duration;
+use apelora_fencing::upkeep::Upkeep;
 use apelora_fencing::worker_report::WorkerReport;
 use apelora_store::{
     EntryWithNode, FenceRecord, LeaseState, MemberDetails, MemberNode, RecordQuery, StatusRow, StoredTarget,
@@ -36,8 +37,8 @@ type Report = StatusDocument<Value>;
 
 /// The stored state of the cluster, with the latest status document.
 pub(crate) struct ClusterSnapshot {
-    /// The current time. Only set if a power lock has a planned end.
-    now: Option<PrimitiveDateTime>,
+    /// The current time. Only set if a power lock has a planned end, or a host tells of backups or certificates.
+    pub(super) now: Option<PrimitiveDateTime>,
     stored: BTreeMap<MemberName, MemberDetails>,
     nodes: BTreeMap<MemberName, MemberNode>,
     /// The power-off in progress.
@@ -56,6 +57,8 @@ pub(crate) struct ClusterSnapshot {
     /// The holds, if the installation has never had a worker or a cluster.
     holds: Option<HoldSummary>,
     pub(super) doubtful_settings: Vec<String>,
+    /// The backups and certificates of this server's host.
+    pub(super) upkeep: Upkeep,
 }
 
 impl App {
@@ -81,7 +84,10 @@ impl App {
         let shared = store.shared_configuration().await.map_err(store_error)?;
         let has_end =
             nodes.values().flat_map(|node| &node.power_locks).any(|lock| lock.entry.planned_end().is_some());
-        let now = has_end.then(|| self.now());
+        let upkeep = self.upkeep();
+        let has_dates =
+            workers.iter().map(|(_, it)| &it.upkeep).chain([&upkeep]).any(|it| *it != Upkeep::default());
+        let now = (has_end || has_dates).then(|| self.now());
         let has_majority = self.has_majority();
         // None of these ever goes away again, so the death of the last worker stays an alarm.
         let has_cluster = lease.epoch.0 > 0
@@ -99,6 +105,7 @@ impl App {
             shared,
             has_majority,
             doubtful_settings: self.doubtful_settings().to_vec(),
+            upkeep,
             ..ClusterSnapshot::new(stored, open, lease, row)
         })
     }
@@ -147,6 +154,7 @@ impl ClusterSnapshot {
             has_majority: true,
             holds: None,
             doubtful_settings: Vec::new(),
+            upkeep: Upkeep::default(),
         }
     }
 

@@ -71,7 +71,7 @@ impl ClusterSnapshot {
     }
 
     /// Calls `judge` with the facts of this snapshot.
-    fn judge<T>(&self, judge: impl FnOnce(&Facts<'_>) -> T) -> T {
+    pub(super) fn judge<T>(&self, judge: impl FnOnce(&Facts<'_>) -> T) -> T {
         let names = self.member_names();
         judge(&Facts {
             watch: self.watch(),
@@ -79,6 +79,8 @@ impl ClusterSnapshot {
             workers: self.workers().collect(),
             shared: self.shared(),
             doubtful_settings: &self.doubtful_settings,
+            own_upkeep: Some(&self.upkeep),
+            now: self.now.map_or(0, |now| now.assume_utc().unix_timestamp()),
             failing_targets: self.targets().iter().filter_map(messages::describe_if_failing).collect(),
             // A heartbeat gets no messages, but its failure must show.
             has_targets: self

@@ -6,6 +6,7 @@ use std::time::Duration;
 use apelora_fencing::bmc_map::MapState;
 use apelora_fencing::cluster_view::{Healing, NewConnection};
 use apelora_fencing::dry_run::OwnMode;
+use apelora_fencing::upkeep::{Certificate, Purpose};
 use apelora_fencing::worker_report::{Host, REPORT_INTERVAL, WorkerReport};
 use apelora_fencing::{HolderId, MemberName};
 use apelora_lease::Orders;
@@ -120,7 +121,13 @@ async fn report(
         (None, Some(name)) => Host { member: context.cluster.member_at(&name), name },
         (None, None) => host.clone(),
     };
+    let mut upkeep = config.upkeep.as_ref().map(|upkeep| upkeep.borrow().clone()).unwrap_or_default();
+    upkeep.certificates.extend(entries.iter().filter_map(|(member, _)| {
+        let until = context.metrics.certificate_expiry(member)?;
+        Some(Certificate { purpose: Purpose::Bmc, name: member.to_string(), from: None, until })
+    }));
     let report = WorkerReport {
+        upkeep,
         host,
         dry_run: config.own_mode().is_dry_run(enabled),
         own_mode: Some(config.own_mode()),

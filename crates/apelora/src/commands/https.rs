@@ -1,28 +1,27 @@
 //! `apelora https`: switches HTTPS on or off for the servers of all hosts.
 
-use std::path::Path;
-
-use apelora_http::{CertificateSummary, ClientIdentity, pem};
 use apelora_sharing::{Edits, Key, Role};
 
 use crate::cli::HttpsCommand;
 use crate::command_error::CommandError;
 use crate::config::{EnvVars, Installation};
-use crate::file_update::SIZE_MAX;
-use crate::local::files::{Files, at};
+use crate::local::files::Files;
 use crate::output::print_line;
-use crate::sharing::https::{AUTHORITY_FILE, Https};
+use crate::sharing::https::{AUTHORITY_FILE, Https, Source, first_certificate};
 use crate::sharing::link::Agents;
 use crate::sharing::protocol::Change;
 use crate::sharing::state::{Joined, State};
-use crate::system;
 
 pub(super) fn run(command: HttpsCommand, environment: &EnvVars) -> Result<(), CommandError> {
     let files = Files::open(Installation::new(environment))?;
     Agents::refresh_own(&files)?;
     let joined = State(&files).required()?;
     let https = match command {
-        HttpsCommand::Enable { cert: Some(cert), key: Some(key), .. } => Some(from_files(&cert, &key)?),
+        HttpsCommand::Enable { cert: Some(cert), key: Some(key), .. } => {
+            // A link stays one, because a renewal may point it to another file.
+            let (cert, key) = (std::path::absolute(cert)?, std::path::absolute(key)?);
+            Some(Source { host: State(&files).identity()?.fingerprint().into(), cert, key }.read()?)
+        }
         HttpsCommand::Enable { name, .. } => Some(with_authority(&joined, name)?),
         HttpsCommand::Disable => None,
     };
@@ -35,6 +34,10 @@ pub(super) fn run(command: HttpsCommand, environment: &EnvVars) -> Result<(), Co
         let port = files.settings()?.own_server().port();
         let pages: Vec<_> = joined.workers().map(|(name, _)| format!("https://{name}:{port}/")).collect();
         lines.push(format!("The pages are at {}.", pages.join(", ")));
+        lines.extend(https.source.map(|source| match source.is_followed_by(&joined) {
+            true => format!("When {} is renewed on this host, all hosts follow.", source.cert.display()),
+            false => "Repeat this command after each renewal. Only files on a worker's host, outside /tmp and /var/tmp, are followed.".to_owned(),
+        }));
         lines.extend(https.authority.and(first_certificate(&https.certificate)).map(|authority| {
             format!(
                 "Install {} of one of these hosts as an authority on each laptop and phone. Its SHA-256 fingerprint is {}.",
@@ -67,10 +70,6 @@ fn wait_for_server() {
     }
 }
 
-fn first_certificate(text: &str) -> Option<CertificateSummary> {
-    Some(CertificateSummary::from_der(pem::certificates(text.as_bytes()).ok()?.first()?))
-}
-
 /// Keeps the authority that there is, because people have installed it.
 fn with_authority(joined: &Joined, names: Vec<String>) -> Result<Https, CommandError> {
     let is_name = |name: &String| {
@@ -89,22 +88,4 @@ fn with_authority(joined: &Joined, names: Vec<String>) -> Result<Https, CommandE
     }
     let present = Https::of(joined).filter(|https| https.authority.is_some());
     Ok(Https { names, ..present.map_or_else(Https::new_authority, Ok)? })
-}
-
-fn from_files(cert: &Path, key: &Path) -> Result<Https, CommandError> {
-    ClientIdentity::from_files(cert, key).map_err(CommandError::usage)?;
-    let [certificate, key_text] =
-        [cert, key].map(|path| apelora_text::read_file(path, SIZE_MAX).map_err(at(path)));
-    let certificate = certificate?;
-    let end = first_certificate(&certificate).and_then(|summary| summary.not_after);
-    if let Some(end) = end.filter(|end| *end < system::now().assume_utc()) {
-        return Err(CommandError::usage(format_args!(
-            "{} expired on {}; give a valid certificate",
-            cert.display(),
-            end.date()
-        )));
-    }
-    // One file may hold both.
-    let key = key_text.map(|key| if key == certificate { String::new() } else { key })?;
-    Ok(Https { certificate, key, authority: None, names: Vec::new() })
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use apelora_fencing::upkeep::Purpose;
 use apelora_server::{ClockAndIds, Server, ServerConfig};
 use apelora_store::{BackfillProgress, Store, StoreConfig};
 
@@ -32,7 +33,9 @@ async fn serve(
     let stop = signals::shutdown_signal()?;
     let host = config.database.host.unwrap_or_else(system::host_name);
     let store = Store::connect(&StoreConfig::new(config.database.database_url)).await?;
+    let certificate = config.tls.as_ref().map(|tls| (Purpose::Https, tls.cert.clone()));
     let http = ServerConfig {
+        upkeep: Some(crate::local::upkeep::watch(installation.clone(), certificate)),
         auth: config.auth,
         policy: config.policy,
         tls: config.tls,

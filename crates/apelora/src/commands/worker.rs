@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use apelora_fencing::bmc_map::{MapState, SecretName};
 use apelora_fencing::storage_lease::LeaseConfig;
+use apelora_fencing::upkeep::Purpose;
 use apelora_store::{Engine, Store, StoreConfig};
 use apelora_worker::bmc_map::MapFile;
 use apelora_worker::network_lease::UdpAgents;
@@ -44,7 +45,9 @@ pub(super) fn run(args: WorkerArgs, environment: &EnvVars) -> Result<(), Command
         let roster = settings.worker.network_lease_roster.clone();
         let roster = roster
             .unwrap_or_else(|| Installation::new(environment).file(crate::sharing::network_lease::FILE));
+        let certificate = settings.incus.client_cert.clone().map(|path| (Purpose::Cluster, path));
         let config = WorkerConfig {
+            upkeep: Some(crate::local::upkeep::watch(Installation::new(environment), certificate)),
             has_caught_up,
             agents: Some(Arc::new(UdpAgents::new(roster))),
             ..worker_config(settings, providers, leases, args.dry_run, provenance)

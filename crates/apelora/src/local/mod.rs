@@ -7,3 +7,4 @@ pub(crate) mod network;
 pub(crate) mod programs;
 pub(crate) mod settings;
 pub(crate) mod snapshot;
+pub(crate) mod upkeep;

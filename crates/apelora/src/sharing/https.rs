@@ -5,8 +5,8 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use apelora_http::{CertificateSummary, pem};
-use apelora_sharing::Key;
+use apelora_http::{CertificateSummary, ClientIdentity, pem};
+use apelora_sharing::{HostKey, Key, Role};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose,
@@ -19,7 +19,8 @@ use super::install::Writes;
 use super::state::Joined;
 use crate::command_error::CommandError;
 use crate::config::Installation;
-use crate::local::files::{Files, Readers};
+use crate::file_update::SIZE_MAX;
+use crate::local::files::{Files, Readers, at};
 use crate::local::network;
 use crate::local::settings::Settings;
 use crate::system;
@@ -27,7 +28,7 @@ use crate::system;
 /// The file in `/etc/apelora` that browsers must trust.
 pub(crate) const AUTHORITY_FILE: &str = "https-authority.crt";
 /// The server's certificate and key. In one file, they change together.
-pub(super) const SERVER_FILE: &str = "https-server.pem";
+pub(crate) const SERVER_FILE: &str = "https-server.pem";
 /// Some browsers refuse a certificate that is valid for longer.
 const LIFETIME: Duration = Duration::days(397);
 const RENEWED_BEFORE: Duration = Duration::days(60);
@@ -41,6 +42,60 @@ pub(crate) struct Https {
     pub(crate) authority: Option<String>,
     /// Further names for those certificates.
     pub(crate) names: Vec<String>,
+    /// Where a user's certificate has come from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) source: Option<Source>,
+}
+
+/// The files of a user's certificate on one host.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Source {
+    pub(crate) host: HostKey,
+    pub(crate) cert: PathBuf,
+    pub(crate) key: PathBuf,
+}
+
+impl Source {
+    pub(crate) fn read(&self) -> Result<Https, CommandError> {
+        let (cert, key) = (&self.cert, &self.key);
+        ClientIdentity::from_files(cert, key).map_err(CommandError::usage)?;
+        let [certificate, key_text] =
+            [cert, key].map(|path| apelora_text::read_file(path, SIZE_MAX).map_err(at(path)));
+        let certificate = certificate?;
+        let end = first_certificate(&certificate).and_then(|summary| summary.not_after);
+        if let Some(end) = end.filter(|end| *end < system::now().assume_utc()) {
+            return Err(CommandError::usage(format_args!(
+                "{} expired on {}; give a valid certificate",
+                cert.display(),
+                end.date()
+            )));
+        }
+        // One file may hold both.
+        let key = key_text.map(|key| if key == certificate { String::new() } else { key })?;
+        Ok(Https { certificate, key, authority: None, names: Vec::new(), source: Some(self.clone()) })
+    }
+
+    /// Whether this host's agent sees the files. Its unit has temporary folders of its own.
+    pub(crate) fn is_followed_by(&self, joined: &Joined) -> bool {
+        let is_temporary = |path: &PathBuf| path.starts_with("/tmp") || path.starts_with("/var/tmp");
+        joined.role() == Some(Role::Worker) && !is_temporary(&self.cert) && !is_temporary(&self.key)
+    }
+}
+
+pub(crate) fn first_certificate(text: &str) -> Option<CertificateSummary> {
+    Some(CertificateSummary::from_der(pem::certificates(text.as_bytes()).ok()?.first()?))
+}
+
+/// Returns the new value of [`Key::Https`], if the user's files on this host have a valid certificate that ends later.
+pub(super) fn renewed_by_user(joined: &Joined) -> Option<String> {
+    let (old, own) = (Https::of(joined)?, joined.host()?);
+    let new = old.source.filter(|source| source.host == own.key)?.read().ok()?;
+    // The renewal may have been between the two files when they were read.
+    let both = new.server_file(joined).ok()?;
+    ClientIdentity::from_pem(both.as_bytes(), both.as_bytes()).ok()?;
+    let (before, after) = (first_certificate(&old.certificate)?, first_certificate(&new.certificate)?);
+    let is_due = after.not_after > before.not_after && after.not_before <= Some(system::now().assume_utc());
+    serde_json::to_string(&new).ok().filter(|_| is_due)
 }
 
 fn failed(error: impl std::fmt::Display) -> CommandError {
@@ -71,7 +126,13 @@ impl Https {
         let (name, key) =
             (format!("Apelora {}", &system::random_text()?[..8]), KeyPair::generate().map_err(failed)?);
         let certificate = authority_parameters(&name)?.self_signed(&key).map_err(failed)?.pem();
-        Ok(Self { certificate, key: key.serialize_pem(), authority: Some(name), names: Vec::new() })
+        Ok(Self {
+            certificate,
+            key: key.serialize_pem(),
+            authority: Some(name),
+            names: Vec::new(),
+            source: None,
+        })
     }
 
     /// The names and addresses by which people may reach this host, as the first line of its certificate's file.
@@ -121,20 +182,19 @@ pub(super) fn files(joined: &Joined, installation: &Installation) -> Result<Writ
 pub(super) fn renew(joined: &Joined, local: &Files) -> Result<(), CommandError> {
     let Some(https) = Https::of(joined).filter(|https| https.authority.is_some()) else { return Ok(()) };
     let path = local.installation.file(SERVER_FILE);
-    let old = fs::read(&path).unwrap_or_default();
-    let summary =
-        pem::certificates(&old).ok().and_then(|all| Some(CertificateSummary::from_der(all.first()?)));
+    let old = fs::read_to_string(&path).unwrap_or_default();
+    let summary = first_certificate(&old);
     let now = system::now().assume_utc();
     let validity = summary.and_then(|summary| summary.not_before.zip(summary.not_after));
     let lasts = validity.is_some_and(|(start, end)| start <= now && now + RENEWED_BEFORE < end);
-    if lasts && old.starts_with(https.heading(joined).as_bytes()) {
+    if lasts && old.starts_with(&https.heading(joined)) {
         return Ok(());
     }
     local.write(&path, https.server_file(joined)?.as_bytes(), Readers::Services)
 }
 
 /// Makes the server listen on all addresses with HTTPS, or on the loopback address without. Its port stays.
-pub(super) fn set(settings: &mut Settings, is_on: bool, installation: &Installation) {
+pub(crate) fn set(settings: &mut Settings, is_on: bool, installation: &Installation) {
     let address = if is_on { Ipv4Addr::UNSPECIFIED } else { Ipv4Addr::LOCALHOST };
     settings.set("listen", &json!(SocketAddr::from((address, settings.own_server().port())).to_string()));
     for name in ["tls_cert", "tls_key"] {

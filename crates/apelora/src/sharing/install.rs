@@ -70,7 +70,10 @@ impl Install<'_> {
         staged.into_iter().try_for_each(Staged::commit)?;
         removals.iter().try_for_each(|path| optional(fs::remove_file(path)).map(drop).map_err(at(path)))?;
         if self.restarts {
-            readers_of(self.edits, &settings, files).into_iter().try_for_each(programs::renew)?;
+            let mut edits = self.edits.clone();
+            // The server reads another certificate by itself.
+            edits.retain(|key, _| *key != Key::Https || settings.texts() != local.settings.texts());
+            readers_of(&edits, &settings, files).into_iter().try_for_each(programs::renew)?;
         }
         last.into_iter().chain(roster).try_for_each(Staged::commit)?;
         state.drop_proposals(self.joined.version.number);

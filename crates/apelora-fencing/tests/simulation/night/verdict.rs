@@ -85,6 +85,8 @@ impl Night {
             failing_targets: Vec::new(),
             has_targets: true,
             doubtful_settings: &[],
+            own_upkeep: None,
+            now: 0,
             shared: None,
         }))
     }

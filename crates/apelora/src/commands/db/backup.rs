@@ -13,7 +13,7 @@ use super::place::{Job, Place, Unfinished, at, dated, folder_of, galera, not_our
 use crate::cli::DbBackupArgs;
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
-use crate::local::programs;
+use crate::local::{programs, upkeep};
 use crate::output::{print, print_message};
 use crate::printable::printable;
 use crate::system;
@@ -41,6 +41,9 @@ pub(super) fn run(args: DbBackupArgs, environment: EnvVars) -> Result<(), Comman
             .and_then(|(target, _turn)| programs::run(galera(&["dump"]).arg(&target), "").map(|()| target)),
     };
     let backup = written.map_err(saying("No backup was made, and earlier ones are unchanged"))?;
+    if is_installed && let Err(error) = upkeep::note_backup(&job.installation) {
+        print_message(&format!("warning: the verdict will not know of this backup: {error}"));
+    }
     let (name, bytes) = (backup.to_string_lossy(), backup.metadata().map_err(at(&backup))?.len());
     let text = format!("Wrote and checked {} ({:.1} MB).", printable(&name), bytes as f64 / 1e6);
     print(job.format, &text, &json!({"file": name, "bytes": bytes}))

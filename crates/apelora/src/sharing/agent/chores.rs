@@ -32,7 +32,11 @@ pub(super) struct Chores {
 impl Chores {
     /// Returns whether the report was stored.
     pub(super) async fn run(&mut self, agent: &Agent) -> bool {
-        let adopted = if agent.watches_database() { agent.adopt_edits().await } else { Ok(()) };
+        let adopted = if agent.watches_database() {
+            agent.adopt_edits().await.and(agent.follow_renewal().await)
+        } else {
+            Ok(())
+        };
         let problem = block_in_place(|| self.keep_host(agent)).err().map(|error| error.to_string());
         lock(&agent.chore_problem).clone_from(&problem);
         let logged = problem.or_else(|| adopted.err().map(|error| error.to_string()));
@@ -112,6 +116,14 @@ impl Agent {
         let change = Change::Edits(edits);
         let wanted = |version: &Version| changes::changed(version, &change, &self.files.installation);
         self.commit(&Order { by: &joined.name, base, is_adopted: true, wanted: &wanted }).await.map(drop)
+    }
+
+    /// Shares the user's certificate once it was renewed on this host.
+    async fn follow_renewal(&self) -> Result<(), Refusal> {
+        let joined = self.joined();
+        let Some(value) = block_in_place(|| https::renewed_by_user(&joined)) else { return Ok(()) };
+        let change = Change::Edits(Edits::from([(Key::Https, Some(value))]));
+        self.change(&joined.name, joined.version.number, &change, false).await.map(drop)
     }
 
     pub(super) fn report(&self) -> HostReport {

@@ -111,7 +111,13 @@ impl Agent {
         })
     }
 
-    async fn change(&self, by: &str, base: u64, change: &Change, is_trial: bool) -> Result<Changed, Refusal> {
+    pub(super) async fn change(
+        &self,
+        by: &str,
+        base: u64,
+        change: &Change,
+        is_trial: bool,
+    ) -> Result<Changed, Refusal> {
         self.adopt_edits().await?;
         let joined = self.joined();
         if let Change::Promote(new) | Change::Replace { new, .. } = change

@@ -1,0 +1,49 @@
+//! What a host knows about its backups and certificates. It affects no decision, and fields may be added.
+
+use serde::{Deserialize, Serialize};
+
+/// The backups and certificates of one host. Times are Unix time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Upkeep {
+    /// When Apelora last wrote a good backup there.
+    pub backed_up_at: Option<i64>,
+    /// Whether the timer of the daily backup is enabled.
+    pub has_daily_backup: bool,
+    /// Whether the latest daily backup has failed.
+    pub has_backup_failed: bool,
+    /// The certificates that stop working at their end.
+    pub certificates: Vec<Certificate>,
+}
+
+/// The validity of a certificate.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Certificate {
+    /// What it is for.
+    pub purpose: Purpose,
+    /// The path of its file, or the member whose BMC presents it.
+    pub name: String,
+    /// Its start, if that is known.
+    pub from: Option<i64>,
+    /// Its end.
+    pub until: i64,
+}
+
+/// What a certificate is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Purpose {
+    /// The pages and the API.
+    Https,
+    /// Apelora issues the certificates for those with it.
+    HttpsAuthority,
+    /// The worker's login at the cluster.
+    Cluster,
+    /// The replicated database.
+    Database,
+    /// A BMC presents it, and it is not pinned.
+    Bmc,
+    /// A newer program knows what.
+    #[serde(other)]
+    Other,
+}
