@@ -48,7 +48,6 @@ const RUNBOOKS: &[(&[&str], &str, &str)] = &[
     ),
     (&["backup_failing"], "Guide: backups", "install#backups"),
     (&["certificate_ends"], "Guide: certificates", "security#what-expires"),
-    (&["host_renamed"], "Guide: rename a server", "hosts#rename-a-server"),
     (&["host_left"], "Guide: replace a server", "hosts#replace-remove-grow"),
     (&["no_node"], "Guide: connect a server to its node", "bmcs#the-bmc-map"),
     (&["cluster_unreadable"], "Runbook: no answer", "runbooks/night#the-cluster-does-not-answer"),

@@ -57,6 +57,8 @@ pub struct HostReport {
     pub is_preparing: bool,
     /// Whether its program knows the proof `cut-off`, and installs the roster of the network lease.
     pub knows_cut_off: bool,
+    /// Whether its agent follows a change of its name. An older one would take that for its removal.
+    pub knows_renames: bool,
     /// The addresses that the network lease could use.
     pub addresses: Vec<HostAddress>,
     /// Why it cannot do what the configuration asks of it.

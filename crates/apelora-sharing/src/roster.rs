@@ -96,9 +96,7 @@ impl Version {
 /// They run a worker before and after the change. So a dead host does not prevent its own removal, and no host gets
 /// secrets by a change that then fails.
 pub fn keepers(before: &Roster, after: &Roster) -> (Vec<(String, Host)>, usize) {
-    let stays = |(name, host): &(&String, &Host)| {
-        before.hosts.get(*name).is_some_and(|old| old.role == Role::Worker && old.key == host.key)
-    };
+    let stays = |(_, host): &(&String, &Host)| before.workers().any(|(_, old)| old.key == host.key);
     let keepers: Vec<_> =
         after.workers().filter(stays).map(|(name, host)| (name.clone(), host.clone())).collect();
     let needed = keepers.len() / 2 + 1;
@@ -152,6 +150,11 @@ impl Roster {
         let replaced =
             wish.replaces.as_deref().filter(|old| *old != name).map(|old| self.remove(old)).transpose()?;
         let former = self.hosts.contains_key(name).then(|| self.remove(name)).transpose()?;
+        if let Some((other, _)) = self.find(host.key).filter(|(_, other)| other.address == address) {
+            return Err(format!(
+                "this host has joined as {other}. If it was renamed, run `apelora host rename {other} {name}`"
+            ));
+        }
         if let Some((other, _)) = self.hosts.iter().find(|(_, other)| other.address == address) {
             return Err(format!(
                 "{other} has the address {} already. If {name} takes its place, get a token with `apelora host add {name} \
@@ -240,7 +243,8 @@ impl Roster {
         if kept.len() < 2 { urls.to_vec() } else { kept }
     }
 
-    fn unknown(&self, name: &str) -> String {
+    /// The error for a name that no host has.
+    pub fn unknown(&self, name: &str) -> String {
         let awaited = self.awaited().into_iter().map(|address| address.to_string());
         let known: Vec<_> = self.hosts.keys().cloned().chain(awaited).collect();
         format!("{name} is no host of this installation, which has {}", known.join(", "))

@@ -35,7 +35,23 @@ pub(crate) fn about_members(facts: &Facts<'_>) -> Vec<Finding> {
     let unlocked: Names =
         strangers().filter(|server| !has_worker(server)).map(|server| server.name).collect();
     let all: Names = strangers().map(|server| server.name).collect();
-    if is_expected && !all.is_empty() {
+    let is_listed = |name: &str| facts.members().any(|server| server.name.as_str() == name);
+    let report = |name: &str| facts.shared?.living(name);
+    let unlisted =
+        hosts().filter(|(name, host)| host.is_member && !is_listed(name) && report(name).is_some());
+    let unlisted: Names = unlisted.map(|(name, _)| name).collect();
+    if !unlisted.is_empty() && !all.is_empty() {
+        let sentence = format!(
+            "The cluster lists {all} and no longer {unlisted}, whose agent still runs. If a server was renamed, rename its host \
+             too, and it keeps its BMC. A new server needs `{}` instead.",
+            add(&all)
+        );
+        let command =
+            format!("apelora host rename {} {}", shell_quote(unlisted.first()), shell_quote(all.first()));
+        findings.push(
+            finding("not_joined", Level::AtRisk, sentence).about(&all).needing_person().with_command(command),
+        );
+    } else if is_expected && !all.is_empty() {
         let mut sentence = format!("{all} {} not joined Apelora.", all.pick("has", "have"));
         if !unlocked.is_empty() {
             sentence +=
@@ -57,8 +73,8 @@ pub(crate) fn about_members(facts: &Facts<'_>) -> Vec<Finding> {
         );
     }
 
-    let report = |server: &Server<'_>| facts.shared?.living(server.name.as_str());
-    let lacks_unit = |server: &&Server<'_>| report(server).is_some_and(|report| report.lacks_shutdown_unit);
+    let lacks_unit =
+        |server: &&Server<'_>| report(server.name.as_str()).is_some_and(|report| report.lacks_shutdown_unit);
     let names: Names = running().filter(lacks_unit).map(|server| server.name).collect();
     if !names.is_empty() {
         let sentence = format!(

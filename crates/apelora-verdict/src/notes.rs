@@ -160,9 +160,12 @@ fn unknown_map_entry(server: &Server<'_>, facts: &Facts<'_>) -> Draft {
     let name = server.name;
     let short = |name: &str| name.trim().split('.').next().unwrap_or_default().to_lowercase();
     let similar = facts.members().find(|member| short(member.name.as_str()) == short(name.as_str()));
-    let advice = similar.map_or("Correct or remove the entry.".to_owned(), |member| {
-        format!("The cluster spells it {}.", member.name)
-    });
+    let remedy = match facts.shared {
+        Some(_) => "If it was renamed, run `apelora host rename`. Otherwise correct or remove the entry.",
+        None => "Correct or remove the entry.",
+    };
+    let advice =
+        similar.map_or(remedy.to_owned(), |member| format!("The cluster spells it {}.", member.name));
     let sentence = format!("The BMC map names {name}, which is not a member of the cluster. {advice}");
     finding("not_a_member", Level::Protected, sentence).with_command("apelora bmc check".to_owned())
 }

@@ -107,3 +107,16 @@ fn until_all_hosts_of_the_database_have_joined_that_is_the_only_remedy() {
     );
     assert!(!database.sentence.contains("RUNS_ON"));
 }
+
+#[test]
+fn a_renamed_member_is_advised_to_rename_its_host() {
+    let mut cluster = sharing(4);
+    let Shared { head, reports, .. } = cluster.shared();
+    let (host, report) = (head.hosts.remove("s4").unwrap(), reports.remove("s4").unwrap());
+    head.hosts.insert("m4".to_owned(), host);
+    reports.insert("m4".to_owned(), report);
+    assert_eq!(cluster.findings(), ["not_joined s4"]);
+    assert_eq!(cluster.verdict().findings[0].command.as_deref(), Some("apelora host rename m4 s4"));
+    cluster.reported("m4").age = Duration::from_secs(600);
+    assert_eq!(cluster.verdict().findings[0].command.as_deref(), Some("apelora host add s4"));
+}

@@ -63,6 +63,14 @@ pub fn without_entry(map: &str, member: &str) -> Option<String> {
     Some(Object::at(map, &["members"])?.without(member))
 }
 
+/// Returns the BMC map's text with the entry of `old` under the name `new`; `None` also if `new` has an entry.
+#[must_use]
+pub fn with_entry_renamed(map: &str, old: &str, new: &str) -> Option<String> {
+    let members = Object::at(map, &["members"]).filter(|members| members.field(new).is_none())?;
+    let field = members.field(old)?;
+    Some(splice(map, field.start..field.value.start, &format!("{}: ", Value::from(new))))
+}
+
 /// Returns the text of the passwords file without the password `name`.
 #[must_use]
 pub fn without_password(file: &str, name: &str) -> Option<String> {

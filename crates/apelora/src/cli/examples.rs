@@ -27,6 +27,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("A new server in the place of a dead one", "host add s5 --replace s1"),
     ("After `incus cluster remove s4`", "host remove s4"),
     ("Move a worker and its database to another host", "host replace s1 s4"),
+    ("After `incus cluster rename s4 db4`", "host rename s4 db4"),
     ("Grow the database from three hosts to five", "host promote s4 s5"),
     ("Allow servers half an hour to boot", "config set bmc_boot_secs 30m"),
     ("What do the hosts share?", "config show"),

@@ -47,6 +47,17 @@ pub(crate) enum HostCommand {
         #[arg(long, short)]
         yes: bool,
     },
+    /// Follow `incus cluster rename`: the host keeps its role, and the server its BMC.
+    Rename {
+        /// The name that Apelora knows
+        old: String,
+        /// The server's name in the cluster
+        #[arg(value_parser = host_name)]
+        new: String,
+        /// Do not ask
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Give hosts that have joined a worker, a server and a node of the database, one after the other.
     Promote {
         /// Names of the hosts

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use apelora_fencing::Product;
 use apelora_fencing::bmc_map::BmcMap;
+use apelora_fencing::foreign_text::shell_quote;
 use apelora_sharing::{HostReport, Role, Wish};
 use serde::Serialize;
 use serde_json::json;
@@ -46,6 +47,10 @@ pub(super) fn run(command: HostCommand, environment: &EnvVars) -> Result<(), Com
     Agents::refresh_own(&files)?;
     let joined = State(&files).required()?;
     let agents = Agents::new(&files, &joined)?;
+    let is_server = |name: &str| {
+        has_bmc(&files, &joined, name)
+            || joined.version.roster().hosts.get(name).is_some_and(|it| it.incus_url.is_some())
+    };
     match command {
         HostCommand::List(output) => list(&agents, output.format),
         HostCommand::Add { name, replace, worker, output } => {
@@ -58,7 +63,11 @@ pub(super) fn run(command: HostCommand, environment: &EnvVars) -> Result<(), Com
                 (&name, product, &members.unwrap_or_default()),
                 Wish { worker, replaces: replace },
                 output.format,
-            )
+            )?;
+            left.iter()
+                .filter(|old| is_server(old))
+                .for_each(|old| print_message(&printable(&about_node(old))));
+            Ok(())
         }
         HostCommand::Remove { names, yes } => {
             let (product, members) = setup::members(&files, environment)?;
@@ -66,6 +75,7 @@ pub(super) fn run(command: HostCommand, environment: &EnvVars) -> Result<(), Com
             check_seats(&agents, names.iter().filter(|name| !gone.contains(name)))?;
             change(&agents, Change::Remove { names: names.clone(), gone: gone.clone() }, yes)?;
             advice::after_removal(&joined.version, &names).iter().try_for_each(|line| print_line(line))?;
+            gone.iter().filter(|name| is_server(name)).try_for_each(|name| print_line(&about_node(name)))?;
             let mut kept = names.iter().filter(|name| !gone.contains(name) && has_bmc(&files, &joined, name));
             kept.try_for_each(|name| {
                 print_line(&format!(
@@ -78,12 +88,74 @@ pub(super) fn run(command: HostCommand, environment: &EnvVars) -> Result<(), Com
             let is_gone = members.is_some_and(|members| !members.contains(&old));
             let advice =
                 advice::after_removal(&joined.version, &Vec::from_iter(is_gone.then(|| old.clone())));
+            let node = (is_gone && is_server(&old)).then(|| about_node(&old));
             change(&agents, Change::Replace { old, new: new.clone(), is_gone }, yes)?;
-            advice.iter().try_for_each(|line| print_line(line))?;
+            advice.iter().chain(&node).try_for_each(|line| print_line(line))?;
             wait_for_worker(&files, &new)
+        }
+        HostCommand::Rename { old, new, yes } => {
+            check_rename(&files, &agents, (&old, &new), environment)?;
+            rename(&agents, &old, &new, yes)
         }
         HostCommand::Promote { names, yes } => promote(&files, &agents, &names, yes),
     }
+}
+
+/// Refuses a name that is not the server's own, because it would give one server the BMC of another.
+fn check_rename(
+    files: &Files,
+    agents: &Agents<'_>,
+    (old, new): (&str, &str),
+    environment: &EnvVars,
+) -> Result<(), CommandError> {
+    let refuse = |cause: String| Err(CommandError::escaped(format_args!("nothing was changed: {cause}")));
+    let host = agents.joined.version.roster().hosts.remove_entry(old);
+    let url = host.as_ref().and_then(|(_, host)| host.incus_url.as_ref());
+    if url.is_some() || has_bmc(files, agents.joined, old) {
+        let members = setup::member_urls(files, environment)?;
+        match members.get(new) {
+            _ if members.is_empty() => {
+                return refuse(
+                    "this host cannot read the cluster's members; run the command on one of them".to_owned(),
+                );
+            }
+            _ if members.contains_key(old) => {
+                return refuse(format!("the cluster still has {old}; rename it there first"));
+            }
+            None => return refuse(format!("the cluster has no member {new}; give the name that it lists")),
+            Some(other) if url.is_some_and(|url| url != other) => {
+                return refuse(format!(
+                    "{new} has another address than {old} had. If it is another server, run `apelora host add {new} --replace {old}`"
+                ));
+            }
+            Some(_) => {}
+        }
+    }
+    match agents.ask_all::<HostReport>(host, Request::Refresh)?.remove(old) {
+        Some(Err(cause)) => refuse(format!("{old} must run for this, but {cause}")),
+        Some(Ok(report)) if !report.knows_renames => refuse(format!(
+            "the agent on {old} is too old; upgrade all hosts, and restart apelora-agent on each"
+        )),
+        _ => Ok(()),
+    }
+}
+
+fn rename(agents: &Agents<'_>, old: &str, new: &str, is_confirmed: bool) -> Result<(), CommandError> {
+    let change = Change::Rename { old: old.to_owned(), new: new.to_owned() };
+    if !agents.change(change.clone(), true)?.changes.is_empty() {
+        print_line(&format!("This renames {old} to {new}. It keeps its role, its BMC and its passwords."))?;
+        setup::confirm(is_confirmed)?;
+    }
+    print_line(&agents.change(change, false)?.sentence())?;
+    advice::after_rename(&agents.joined.version, old, new).iter().try_for_each(|line| print_line(line))
+}
+
+/// Says what is left of a server that has gone for good.
+fn about_node(name: &str) -> String {
+    format!(
+        "The node of {name} stays, with its holds and history. If the server is gone for good, `apelora node delete {}` deletes it.",
+        shell_quote(name)
+    )
 }
 
 /// Returns those of `names` that have left the cluster: none, if its `members` cannot be read.

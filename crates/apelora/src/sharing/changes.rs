@@ -51,12 +51,16 @@ pub(super) fn admitted(
     let keeps_worker = applicant.runs_worker && database == Database::External;
     roster.admit(name, host, &Wish { worker: wish.worker || keeps_worker, ..wish.clone() }, database)?;
     let has_left = |old: &&String| !cluster.is_empty() && cluster.iter().all(|(member, _)| member != *old);
-    Ok(with_roster(
-        version,
-        &roster,
-        &Vec::from_iter(wish.replaces.as_ref().filter(has_left).cloned()),
-        installation,
-    ))
+    let gone = wish.replaces.as_ref().filter(has_left);
+    let mut items = with_roster(version, &roster, &[], installation);
+    match gone {
+        Some(old) if version.roster().hosts.get(old).is_some_and(|old| old.key == key) => {
+            rename_bmc(&mut items, old, name, installation)
+        }
+        Some(old) => forget_bmc(&mut items, old, installation),
+        None => None,
+    };
+    Ok(items)
 }
 
 /// Returns the parts that a change wants.
@@ -103,9 +107,36 @@ pub(super) fn changed(
             roster.promote(new, database)?;
             Vec::from_iter(is_gone.then(|| old.clone()))
         }
+        Change::Rename { old, new } => return renamed(version, old, new, installation),
         Change::Promote(name) => roster.promote(name, database).map(|()| Vec::new())?,
     };
     Ok(with_roster(version, &roster, &gone, installation))
+}
+
+fn renamed(version: &Version, old: &str, new: &str, installation: &Installation) -> Result<Items, String> {
+    let (before, mut items) = (version.roster(), version.items().clone());
+    let has_bmc = rename_bmc(&mut items, old, new, installation).is_some();
+    let mut roster = before.clone();
+    match (roster.hosts.remove(old), before.hosts.contains_key(new)) {
+        (Some(_), true) => return Err(format!("a host has the name {new} already; see `apelora host list`")),
+        (Some(host), false) => {
+            let account = root_login::renamed(&host.account, new)
+                .ok_or_else(|| format!("{new} cannot be the name of a host"))?;
+            roster.hosts.insert(new.to_owned(), Host { account, ..host });
+        }
+        (None, false) if !has_bmc => return Err(before.unknown(old)),
+        // A member that has never joined has only its BMC entry.
+        (None, _) => {}
+    }
+    roster.write(&before, &mut items);
+    Ok(items)
+}
+
+/// Returns `None` unless only `old` has an entry in the map. Its passwords keep their names.
+fn rename_bmc(items: &mut Items, old: &str, new: &str, installation: &Installation) -> Option<()> {
+    let (key, text) = map_file(installation, items)?;
+    let text = edit::with_entry_renamed(&apelora_text::decode(&text).ok()?, old, new)?;
+    items.insert(key, BASE64_STANDARD.encode(text)).map(drop)
 }
 
 /// Returns the parts with these hosts, and without the BMCs of the members that are `gone`.
@@ -146,7 +177,9 @@ fn forget_bmc(items: &mut Items, member: &str, installation: &Installation) -> O
 /// Says what it means that hosts lose their workers.
 pub(super) fn notes(before: &Version, after: &Version) -> Vec<String> {
     let (old, new) = (before.roster(), after.roster());
-    let former = old.workers().filter(|(name, _)| new.workers().all(|(other, _)| other != *name));
+    let former = old
+        .workers()
+        .filter(|(name, host)| new.workers().all(|(other, it)| other != *name && it.key != host.key));
     let is_weakened = new.workers().count() < 3 && new.workers().count() < old.workers().count();
     let warning = is_weakened
         .then(|| "With fewer than three workers' hosts, no further failure is survived.".to_owned());

@@ -44,7 +44,7 @@ impl Install<'_> {
         let state = State(files);
         let _lock = state.lock()?;
         let new = &self.joined.version;
-        let old = state.joined()?.map(|old| old.version);
+        let old = state.joined_if_whole()?.map(|old| old.version);
         if old.as_ref().is_some_and(|old| old.installation == new.installation && old.number > new.number) {
             return Err(CommandError::escaped("a newer version was installed just now; repeat the command"));
         }

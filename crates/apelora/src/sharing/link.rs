@@ -159,7 +159,11 @@ impl<'a> Agents<'a> {
         let leaving = match &change {
             Change::Remove { names, .. } => names.clone(),
             Change::Replace { old, .. } => vec![old.clone()],
-            Change::Edits(_) | Change::Promote(_) | Change::NetworkLease(_) | Change::Undo(_) => Vec::new(),
+            Change::Edits(_)
+            | Change::Promote(_)
+            | Change::Rename { .. }
+            | Change::NetworkLease(_)
+            | Change::Undo(_) => Vec::new(),
         };
         if self.joined.workers().all(|(name, _)| leaving.contains(&name)) {
             return Err(CommandError::escaped(

@@ -65,6 +65,11 @@ pub(crate) enum Change {
         is_gone: bool,
     },
     Promote(String),
+    /// Gives a host and its BMC entry another name.
+    Rename {
+        old: String,
+        new: String,
+    },
     /// Takes the network lease one step further, to the roster with this text.
     NetworkLease(String),
     /// Returns to the settings, files and passwords of the version with this number.

@@ -24,16 +24,31 @@ pub(crate) fn read(installation: &Installation) -> Option<SavedAccount> {
 
 /// Makes the account unless this host has it, and returns its lines for a user file.
 pub(crate) fn ensure(files: &Files, host: &str) -> Result<String, CommandError> {
-    let account = match read(&files.installation).filter(|account| account.user == user(host)) {
-        Some(account) => account,
+    match read(&files.installation).filter(|account| account.user == user(host)) {
+        Some(account) => lines(host, &account.password),
         None => {
-            let account = SavedAccount { user: user(host), password: system::random_text()? };
-            let json = serde_json::to_vec(&account).map_err(std::io::Error::from)?;
-            files.write(&files.installation.file(FILE), &json, Readers::Nobody)?;
-            account
+            let password = system::random_text()?;
+            write(files, host, &password).and_then(|()| lines(host, &password))
         }
-    };
-    lines(host, &account.password)
+    }
+}
+
+fn write(files: &Files, host: &str, password: &str) -> Result<(), CommandError> {
+    let account = SavedAccount { user: user(host), password: password.to_owned() };
+    let json = serde_json::to_vec(&account).map_err(std::io::Error::from)?;
+    files.write(&files.installation.file(FILE), &json, Readers::Nobody)
+}
+
+/// Gives this host's account the new name of the host. Its password stays.
+pub(crate) fn rename(files: &Files, host: &str) -> Result<(), CommandError> {
+    read(&files.installation).map_or(Ok(()), |account| write(files, host, &account.password))
+}
+
+/// Returns the lines of a host's account after it has got the name `host`.
+pub(super) fn renamed(lines: &str, host: &str) -> Option<String> {
+    let account = user_file::parse(lines).ok()?.into_values().next()?;
+    let lines = user_file::with_account("", &user(host), Some((&account.hash, account.role))).ok()?;
+    is_account_of(&lines, host).then_some(lines)
 }
 
 /// Formats the account `root@HOST` as lines for a user file.

@@ -64,6 +64,16 @@ impl Installed {
 }
 
 impl Joined {
+    /// This host with another version, in which its key may have another name.
+    pub(super) fn with(&self, version: Version) -> Self {
+        let roster = version.roster();
+        let renamed = self
+            .host()
+            .filter(|_| !roster.hosts.contains_key(&self.name))
+            .and_then(|own| roster.find(own.key).filter(|(_, host)| host.address == own.address));
+        Self { name: renamed.map_or(&self.name, |(name, _)| name).clone(), version }
+    }
+
     /// This host's entry. It has none once it was removed.
     pub(crate) fn host(&self) -> Option<Host> {
         self.version.roster().hosts.remove(&self.name)
@@ -134,7 +144,19 @@ impl State<'_> {
 
     /// Returns `None` if this host shares nothing.
     pub(crate) fn joined(&self) -> Result<Option<Joined>, CommandError> {
-        read(&self.path(CONFIGURATION))
+        read(&self.path(CONFIGURATION)).map_err(|error| match self.joined_if_whole() {
+            Ok(_) => CommandError::Failed(format!(
+                "{error}. Join this host again: stop apelora-agent here, and get a token with `apelora host add` on another. \
+                 If no other runs a worker, see restore.md"
+            )),
+            Err(_) => error,
+        })
+    }
+
+    /// Like [`Self::joined`], for those who replace the version. A damaged one counts as none.
+    pub(crate) fn joined_if_whole(&self) -> Result<Option<Joined>, CommandError> {
+        let path = self.path(CONFIGURATION);
+        Ok(optional(fs::read(&path)).map_err(at(&path))?.and_then(|json| serde_json::from_slice(&json).ok()))
     }
 
     /// Like [`Self::joined`], for a command that cannot do without.

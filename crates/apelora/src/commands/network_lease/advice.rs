@@ -36,6 +36,11 @@ pub(in crate::commands) fn for_newcomer(version: &Version, name: &str) -> Option
     is_on(version).then(|| format!("After the join, {ENABLE} takes {name} into the network lease."))
 }
 
+pub(in crate::commands) fn after_rename(version: &Version, old: &str, new: &str) -> Option<String> {
+    has_seat(version, old)
+        .then(|| format!("The network lease does not protect {new} until you run {ENABLE}."))
+}
+
 /// Says what is left to do for hosts that were removed. Each had the key.
 pub(in crate::commands) fn after_removal(version: &Version, names: &[String]) -> Option<String> {
     let (roster, list) = (active(version)?, names.join(", "));

@@ -46,6 +46,7 @@ pub(super) struct Cluster {
 #[derive(Debug, Clone)]
 pub(super) struct Server {
     pub(super) name: String,
+    pub(super) url: String,
     pub(super) status: String,
     pub(super) failure_domain: String,
     pub(super) address: Option<Ipv4Addr>,
@@ -67,6 +68,7 @@ impl Cluster {
     fn new(view: &View, is_member: bool) -> Self {
         let server = |member: &Member| Server {
             name: member.name.clone(),
+            url: member.url.clone(),
             status: member.status.clone(),
             failure_domain: member.failure_domain.clone(),
             address: ipv4_address(&member.url),

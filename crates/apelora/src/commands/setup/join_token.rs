@@ -9,12 +9,12 @@ use serde::de::DeserializeOwned;
 
 use super::host::Host;
 use super::incus::Connection;
-use super::sharing::{log_out, plan_role};
+use super::sharing::{agent_runs, log_out, plan_role};
 use super::step::{Plan, Step, list};
 use crate::cli::SetupArgs;
 use crate::command_error::CommandError;
 use crate::local::files::Files;
-use crate::local::programs::{AGENT, systemctl};
+use crate::local::programs::{self, AGENT, systemctl};
 use crate::local::snapshot::Snapshot;
 use crate::local::{mariadb, network};
 use crate::output::print_message;
@@ -89,7 +89,7 @@ impl Joining {
         };
         let offer: Offer = joining.ask(identity, joining.applicant.clone(), true)?;
         if State(files)
-            .joined()?
+            .joined_if_whole()?
             .is_some_and(|own| !own.is_alone() && own.version.installation != offer.installation)
         {
             return Err(CommandError::escaped(
@@ -155,14 +155,23 @@ impl Joining {
 
     pub(super) fn join(&self, files: &Files) -> Result<(), CommandError> {
         let (state, name) = (State(files), self.applicant.name.clone());
-        let account = root_login::ensure(files, &name)?;
+        let is_renamed = state.joined_if_whole()?.is_some_and(|own| own.name != name);
+        if is_renamed && agent_runs() {
+            // An agent from before an upgrade would take the new name for its removal.
+            programs::restart(AGENT)?;
+        }
+        let account = match root_login::read(&files.installation).filter(|_| is_renamed) {
+            Some(account) => root_login::lines(&name, &account.password)?,
+            None => root_login::ensure(files, &name)?,
+        };
         let applicant = Applicant { account, time: system::unix_time(), ..self.applicant.clone() };
         let joined = Joined { version: self.ask::<Version>(state.identity()?, applicant, false)?, name };
         systemctl(&["stop", AGENT])?;
         state.set_finisher((joined.role() == Some(Role::Worker)).then_some(Finisher::Person))?;
-        if joined.name != system::host_name() {
+        root_login::rename(files, &joined.name)?;
+        if is_renamed || joined.name != system::host_name() {
             files.change_settings(|settings| {
-                if settings.get("host").is_none() {
+                if is_renamed || settings.get("host").is_none() {
                     settings.set("host", &joined.name.as_str().into());
                 }
             })?;

@@ -19,6 +19,7 @@ mod systems;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
 
@@ -53,10 +54,11 @@ pub(super) fn run(args: &SetupArgs, environment: &EnvVars) -> Result<(), Command
     let (files, _lock) = open(environment)?;
     let host = Host::read(&files, Services::read()?, environment)?;
     let connection = Connection::choose(&host, args)?;
-    let joined = State(&files).joined()?.filter(|joined| joined.host().is_some());
     let (mut cluster, mut joining) = (Cluster::default(), None);
     // With the token that it has used, a host goes on like without one.
     let token = args.join.as_deref().map(join_token::token_in).transpose()?.flatten();
+    let joined = if token.is_some() { State(&files).joined_if_whole() } else { State(&files).joined() };
+    let joined = joined?.filter(|joined| joined.host().is_some());
     let has_used = token.as_ref().is_some_and(|token| State(&files).has_used(token));
     let plan = match (&args.join, joined.as_ref()) {
         (Some(_), Some(joined)) if has_used => plan_shared_host(args, &files, joined, &host, &connection)?,
@@ -139,6 +141,16 @@ pub(super) fn members(
     };
     let names: Vec<_> = servers.into_iter().map(|server| server.name).collect();
     Ok((product, Some(names).filter(|names| !names.is_empty())))
+}
+
+/// Returns the URL of each member by its name; none if they cannot be read.
+pub(super) fn member_urls(
+    files: &Files,
+    environment: &EnvVars,
+) -> Result<BTreeMap<String, String>, CommandError> {
+    let host = Host::read(files, Services::default(), environment)?;
+    let cluster = Connection::installed(&host)?.survey_protected(&host)?;
+    Ok(cluster.servers.into_iter().map(|server| (server.name, server.url)).collect())
 }
 
 /// Also returns the lock that keeps a second run away.

@@ -50,6 +50,7 @@ fn put(host: &mut Host, name: &str, content: &str) {
 fn cluster(size: u8) -> Cluster {
     let server = |number| Server {
         name: format!("s{number}"),
+        url: format!("https://10.0.0.{number}:8443"),
         status: "Online".to_owned(),
         failure_domain: "default".to_owned(),
         address: Some(Ipv4Addr::new(10, 0, 0, number)),

@@ -141,6 +141,7 @@ impl Agent {
                 && has_booted(),
             is_preparing: is_unfinished,
             knows_cut_off: true,
+            knows_renames: true,
             addresses: apelora_lease_agent::usable_addresses()
                 .iter()
                 .map(|it| apelora_sharing::HostAddress { device: it.device, ip: it.ip, prefix: it.prefix })

@@ -147,7 +147,7 @@ impl Agent {
             ))
         })?;
         if is_first {
-            let role = next.roster().hosts.get(&self.joined().name).map(|host| host.role);
+            let role = self.joined().with(next.clone()).role();
             // Any other role is taken up like on every other host.
             if role == Some(Role::Worker) {
                 self.install(next.clone(), order.is_adopted);

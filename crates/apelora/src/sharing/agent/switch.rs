@@ -14,6 +14,7 @@ use crate::commands::refresh_join_file;
 use crate::local::programs::{self, SERVER, WORKER};
 use crate::local::snapshot::Snapshot;
 use crate::sharing::install::{Install, is_kept_copy};
+use crate::sharing::root_login;
 use crate::sharing::state::{Finisher, Joined, PROPOSAL};
 
 impl Agent {
@@ -28,7 +29,7 @@ impl Agent {
     /// The caller holds [`Agent::installing`]. A failure is reported, and the next look tries again.
     pub(super) fn install(&self, version: Version, is_adopted: bool) {
         let (old, number) = (self.joined(), version.number);
-        let new = Joined { name: old.name.clone(), version };
+        let new = old.with(version);
         let problem =
             block_in_place(|| self.switch(&old, &new, is_adopted)).err().map(|error| error.to_string());
         let known = std::mem::replace(&mut *lock(&self.problem), problem.clone());
@@ -49,6 +50,14 @@ impl Agent {
             (true, false) => self.give_up_worker()?,
             (false, true) => self.state().set_finisher(Some(Finisher::Agent))?,
             _ => {}
+        }
+        if old.name != new.name {
+            root_login::rename(&self.files, &new.name)?;
+            self.files.change_settings(|settings| settings.set("host", &new.name.as_str().into()))?;
+            [SERVER, WORKER]
+                .into_iter()
+                .filter(|_| had_worker && has_worker)
+                .try_for_each(programs::renew)?;
         }
         let (expected, restarts) = (old.version.items(), had_worker && has_worker);
         // The files may have been written again since the version was made of them.
