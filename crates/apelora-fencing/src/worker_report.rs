@@ -48,6 +48,13 @@ pub struct WorkerReport {
     pub upkeep: crate::upkeep::Upkeep,
 }
 
+impl WorkerReport {
+    /// The name of its host among Apelora's hosts.
+    pub fn host_name(&self) -> &str {
+        self.host.member.as_ref().map_or(&self.host.name, MemberName::as_str)
+    }
+}
+
 /// A host, which may be a member of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Host {

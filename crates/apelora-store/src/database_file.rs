@@ -67,13 +67,25 @@ impl DatabaseFile {
         self.0.execute_batch(statements).map_err(|error| classify(&error))
     }
 
+    /// Returns the only column of a query. The table that it reads may be missing in an older schema.
+    pub(crate) fn texts(&self, table: &str, query: &str) -> Result<Vec<String>, FileError> {
+        if !self.has_table(table)? {
+            return Ok(Vec::new());
+        }
+        let read = || self.0.prepare(query)?.query_map([], |row| row.get(0))?.collect::<Result<Vec<_>, _>>();
+        read().map_err(|error| classify(&error))
+    }
+
+    fn has_table(&self, name: &str) -> Result<bool, FileError> {
+        self.value(&format!("SELECT count(*) FROM sqlite_master WHERE name = '{name}'"))
+    }
+
     /// Says whose tables it has.
     ///
     /// # Errors
     /// Fails if the file cannot be read.
     pub fn tables(&self) -> Result<Tables, FileError> {
-        let has = |name| self.value(&format!("SELECT count(*) FROM sqlite_master WHERE name = '{name}'"));
-        Ok(match (has("alembic_version")?, has("apelora_migration")?) {
+        Ok(match (self.has_table("alembic_version")?, self.has_table("apelora_migration")?) {
             (true, _) => Tables::Ironic,
             (false, true) => Tables::Apelora,
             (false, false) => Tables::Unknown,

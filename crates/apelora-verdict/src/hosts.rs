@@ -16,7 +16,7 @@ const SPREADING_TIME: Duration = Duration::from_secs(20);
 
 /// Whether the worker's host gets its BMC map and passwords from the shared configuration.
 pub(crate) fn shares(facts: &Facts<'_>, worker: &WorkerReport) -> bool {
-    let name = worker.host.member.as_ref().map_or(worker.host.name.as_str(), |member| member.as_str());
+    let name = worker.host_name();
     facts.shared.is_some_and(|shared| shared.head.hosts.len() > 1 && shared.head.hosts.contains_key(name))
 }
 

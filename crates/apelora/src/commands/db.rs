@@ -1,11 +1,12 @@
 //! `apelora db upgrade|status|backfill|backup|restore|restored|copy`: database administration.
 
 mod backup;
-mod checksum;
+pub(super) mod checksum;
 mod copy;
 mod place;
 mod restore;
 mod restore_file;
+mod taken_back;
 
 use std::cmp::Ordering;
 

@@ -49,6 +49,12 @@ impl Job {
             // The file behind a link is what must be replaced.
             Some(file) => Place::File(file.canonicalize().or_else(|_| std::path::absolute(&file))?),
             None if is_local && installation.root().join(GALERA_CONFIG).exists() => Place::Replicated,
+            None if is_local && !Path::new(SOCKET).exists() => {
+                let error = not_ours(url, "is run by somebody else");
+                return Err(saying(
+                    "If this host is new, and the others are lost, `apelora setup --restore` brings all back",
+                )(error));
+            }
             None => return Err(not_ours(url, "is run by somebody else")),
         };
         Ok(Self { place, config, installation, account, format: args.output.format })

@@ -6,10 +6,11 @@
 use std::path::{Path, PathBuf};
 
 use apelora_fencing::Limits;
-use apelora_store::{AuditQuery, DatabaseUrl, Direction, Store, StoreConfig};
+use apelora_store::{AuditQuery, DatabaseUrl, Direction, Outline, Store, StoreConfig};
 use serde_json::{Value, json};
 
 use super::place::{Job, Place, at, dated, galera, replicated_url, saying};
+use super::taken_back::TakenBack;
 use super::{BACKFILL_BATCH, restore_file};
 use crate::cli::DbRestoreArgs;
 use crate::command_error::CommandError;
@@ -28,11 +29,14 @@ pub(super) struct Recorded {
     enabled: Option<bool>,
     /// The time of the backup's last audit row.
     last_row_at: Option<String>,
+    restored: Outline,
+    /// The database that the backup replaces. It is empty if that cannot be read.
+    pub(super) replaced: Outline,
 }
 
 impl Recorded {
     fn text_and_json(&self) -> (String, Value) {
-        let Self { members, enabled, last_row_at } = self;
+        let Self { members, enabled, last_row_at, restored, replaced } = self;
         let minutes = Limits::PRODUCTION.loop_guard.as_secs() / 60;
         let text = format!(
             "The proofs in the backup no longer count, for any of the {members} known members. For {minutes} minutes, \
@@ -45,8 +49,13 @@ impl Recorded {
                     "The backup knows no `apelora enable` or `disable`, so each worker follows its setting dry_run.",
             }
         );
-        let json = json!({"members": members, "no_power_off_minutes": minutes, "enabled": enabled, "last_row_at": last_row_at});
-        (text, json)
+        let taken_back = TakenBack::between(replaced, restored);
+        let lines = taken_back.sentences().map(|sentence| format!("\n{}", printable(&sentence)));
+        let json = json!({
+            "members": members, "no_power_off_minutes": minutes, "enabled": enabled, "last_row_at": last_row_at,
+            "taken_back": taken_back,
+        });
+        (text + &lines.collect::<String>(), json)
     }
 }
 
@@ -80,12 +89,23 @@ fn restore_replicated(job: &Job, backup: &Path) -> Result<(Recorded, Option<Path
     let step = |verb, file: &Path| programs::output(galera(&[verb, &id]).arg(file), "");
     let url = replicated_url(&format!("apelora_loaded_{id}"))?;
     let ready = step("load", backup).and_then(|_| prepare(job, url, backup)).map_err(saying(UNCHANGED));
+    let ready =
+        ready.map(|recorded| Recorded { replaced: replicated_outline().unwrap_or_default(), ..recorded });
     let dump = dated(&job.installation.backup_folder(), "before-restore-", ".sql.gz");
     let result =
         ready.and_then(|recorded| Ok((recorded, step("swap", &dump)?.lines().next().map(PathBuf::from))));
     // A failure leaves only a database that nothing uses.
     let _ = programs::run(&mut galera(&["unload", &id]), "");
     result
+}
+
+fn replicated_outline() -> Result<Outline, CommandError> {
+    system::single_thread_runtime()?.block_on(async {
+        let store = Store::connect(&StoreConfig::new(replicated_url("apelora")?)).await?;
+        let outline = store.outline().await;
+        server::close_store(&store).await;
+        Ok(outline?)
+    })
 }
 
 /// Makes the copy of `backup` at `url` fit for use.
@@ -138,8 +158,9 @@ async fn take_precautions(
     let last_row_at =
         store.audit(&newest).await?.pop().map(|row| apelora_maintenance::json::format_iso(row.at));
     let enabled = store.lease().await?.enabled;
+    let restored = store.outline().await?;
     let members = store.record_restore(&system::stamp(&host(config))).await?;
-    Ok(Recorded { members, enabled, last_row_at })
+    Ok(Recorded { members, enabled, last_row_at, restored, replaced: Outline::default() })
 }
 
 fn host(config: &DatabaseOptions) -> String {

@@ -25,7 +25,8 @@ pub(super) fn run(
         folder.try_lock().map_err(|_| at(database)("another restore is running"))?;
         let old = lock(job, database)?;
         let new = Unfinished(with_suffix(database, ".restoring"));
-        let recorded = load(job, parts, backup, &new)?;
+        let mut recorded = load(job, parts, backup, &new)?;
+        recorded.replaced = old.as_ref().and_then(|old| old.outline().ok()).unwrap_or_default();
         copy_access(job, database, &new.0).map_err(at(&new.0))?;
         Ok((folder, old, new, recorded))
     };
