@@ -9,6 +9,11 @@ import sys
 import pytest
 
 
+def skip_reason(report: pytest.CollectReport | pytest.TestReport) -> str:
+    """The reason as the test gave it, because scripts/test accepts only certain ones."""
+    return report.longrepr[2].removeprefix("Skipped: ")
+
+
 class Report:
     """A plugin for pytest that takes the place of its own report."""
 
@@ -23,13 +28,13 @@ class Report:
         if report.failed:
             self.line("not ok", report.nodeid, 0, f"{report.longreprtext}\n")
         elif report.skipped:
-            self.line("ok", f"{report.nodeid} # SKIP {report.longrepr[2]}", 0)
+            self.line("ok", f"{report.nodeid} # SKIP {skip_reason(report)}", 0)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if report.failed:
             self.line("not ok", report.nodeid, report.duration, f"{report.longreprtext}\n{report.capstderr}\n")
         elif report.skipped:
-            self.line("ok", f"{report.nodeid} # SKIP {report.longrepr[2]}", report.duration)
+            self.line("ok", f"{report.nodeid} # SKIP {skip_reason(report)}", report.duration)
         elif report.when == "call":
             self.line("ok", report.nodeid, report.duration)
 
