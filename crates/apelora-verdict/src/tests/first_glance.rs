@@ -1,4 +1,4 @@
-//! Tests the short title, the instances that are away, and the capacity.
+//! Tests the short title, the instances that are away, the suggested commands, and the capacity.
 
 use apelora_fencing::restart_plan::{Capacity, FreeMemory, Instance, MemberCapacity, Scheduler};
 use apelora_fencing::status::AwayInstances;
@@ -37,6 +37,25 @@ fn instances_that_are_away_are_a_note_for_a_week() {
         let command = status.findings.first().and_then(|note| note.command.as_deref());
         assert_eq!(command, is_recent.then_some("apelora member move-back s3"));
     }
+}
+
+#[test]
+fn a_suggested_command_quotes_a_name_that_a_shell_cannot_read() {
+    let name = "s4(old)";
+    let command = |cluster: &Cluster, code: &str| {
+        let found = cluster.verdict().findings.into_iter().find(|it| it.code.as_str() == code);
+        found.and_then(|it| it.command).unwrap_or_default()
+    };
+    let mut cluster = Cluster::new();
+    cluster.members[3] = Member { has_node: false, former_node: Some("1111"), ..member(name) };
+    cluster.workers[0].bmcs = ["s1", "s2", "s3", name].map(Into::into).into();
+    cluster.member(name).status.away = Some(AwayInstances { names: vec!["db".to_owned()], is_recent: true });
+    assert_eq!(command(&cluster, "instances_away"), "apelora member move-back 's4(old)'");
+    for code in ["no_node", "former_node"] {
+        assert_eq!(command(&cluster, code), "apelora member show 's4(old)'", "{code}");
+    }
+    cluster.fail(name, MemberState::ProvenOff, true);
+    assert_eq!(command(&cluster, MemberState::ProvenOff.as_str()), "apelora member show 's4(old)'");
 }
 
 /// Returns the capacity of a cluster in which s3 runs instances with these limits. Each server has 64 GiB.

@@ -1,8 +1,9 @@
 //! Tests `apelora db backup` and `db restore` on SQLite.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::Path;
+use std::process::Command;
 
 use apelora_store::Engine;
 use serde_json::Value;
@@ -34,6 +35,16 @@ fn column(at: &str, path: &str, list: &str, field: &str) -> Vec<Value> {
 #[track_caller]
 fn db(dir: &Path, arguments: &[&str], field: &str) -> String {
     run(dir, &[], &[&["db"], arguments, &["-f", "json"]].concat()).json()[field].as_str().unwrap().to_owned()
+}
+
+/// Runs `db ARGUMENTS` until the kernel kills it, at the first file that exceeds 64 KiB.
+#[track_caller]
+fn kill_while_copying(dir: &Path, arguments: &[&str]) {
+    let script = r#"ulimit -c 0; ulimit -f 128; exec env --default-signal=XFSZ "$0" db "$@""#;
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", script, env!("CARGO_BIN_EXE_apelora")]).args(arguments);
+    let output = command.env_clear().env("APELORA_INSTALL_ROOT", dir).current_dir(dir).output().unwrap();
+    assert_eq!(output.status.code(), None, "{output:?}");
 }
 
 fn files(dir: &Path) -> Vec<(String, Vec<u8>)> {
@@ -95,6 +106,53 @@ fn a_backup_onto_a_full_disk_leaves_the_earlier_ones_and_nothing_else() {
         assert!(refused.code == 1 && refused.err.contains(cause), "{refused:?}");
     }
     assert!(files(backups.path()) == before);
+}
+
+#[test]
+fn a_backup_without_room_names_the_hidden_file_of_a_killed_one() {
+    const PAGE_BYTES: u64 = 4_096;
+    const PAGE_COUNT_OFFSET: u64 = 28;
+    let dir = folder();
+    let dir = dir.path();
+    assert_eq!(run(dir, &[], &["db", "upgrade"]).code, 0);
+    kill_while_copying(dir, &["backup"]);
+    let (hidden, _) = files(dir).into_iter().find(|(path, _)| path.contains(".apelora-unfinished-")).unwrap();
+
+    // The database becomes as large as its disk. The new pages are a hole, which takes no room.
+    let disk = rustix::fs::statvfs(dir).unwrap();
+    let pages = disk.f_blocks * disk.f_frsize / PAGE_BYTES;
+    let database = fs::OpenOptions::new().write(true).open(dir.join("apelora.db")).unwrap();
+    database.write_all_at(&u32::try_from(pages).unwrap().to_be_bytes(), PAGE_COUNT_OFFSET).unwrap();
+    database.set_len(pages * PAGE_BYTES).unwrap();
+
+    let refused = run(dir, &[], &["db", "backup"]);
+    let hint =
+        format!("Unless another backup is running, delete {}", fs::canonicalize(hidden).unwrap().display());
+    assert!(refused.code == 1 && refused.err.contains(&hint), "{refused:?}");
+}
+
+#[test]
+fn a_restore_that_is_killed_or_fills_the_disk_loses_nothing_and_can_be_repeated() {
+    let dir = folder();
+    let (dir, names) = (dir.path(), |at: &str| column(at, "/v1/nodes", "nodes", "name"));
+    let (server, at) = serve(dir);
+    hold(&at, "before");
+    let backup = db(dir, &["backup"], "file");
+    hold(&at, "after");
+    // The last changes are only in the write-ahead log.
+    server.stop("-KILL");
+
+    let full = with_small_files(&apelora(dir, &[], &["db", "restore", &backup]), 128).output().unwrap();
+    let error = String::from_utf8(full.stderr).unwrap();
+    assert!(full.status.code() == Some(1) && error.contains("The database is unchanged"), "{error}");
+    kill_while_copying(dir, &["restore", &backup]);
+    let (server, at) = serve(dir);
+    assert_eq!(names(&at), ["before", "after"]);
+    server.stop("-TERM");
+
+    db(dir, &["restore", &backup], "kept");
+    let (_server, at) = serve(dir);
+    assert_eq!(names(&at), ["before"]);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::io::{Read as _, Write as _};
 
+use apelora_maintenance::json::parse_iso;
 use serde_json::{Value, json};
 
 use crate::command::{CommandOutput, apelora};
@@ -284,6 +285,14 @@ fn an_audit_filter_that_can_match_nothing_is_a_warning_in_every_format() {
 }
 
 #[test]
+fn the_incidents_of_a_mistyped_member_come_with_a_warning() {
+    let site = Site::start();
+    let warning = |member: &str| site.0.ok("anna", &["incident", "list", "--member", member]).err;
+    assert_says(&warning("S2"), &["warning: no member is called S2", "`apelora member list`"]);
+    assert_eq!(warning("s2"), "");
+}
+
+#[test]
 fn a_release_says_what_still_holds_and_fails_if_it_matches_nothing() {
     let site = Site::start();
     site.run("anna", "add n1 n2 --type operator_hold --reason CHG-2211", 0);
@@ -453,6 +462,28 @@ fn doubtful_times_plan_nothing() {
         &["--until \"2036-07-06 02:00 +02:00\"", "--until \"2036-07-06 02:00 +00:00\""],
     );
     assert_eq!(site.holds("--planned"), "");
+}
+
+#[test]
+fn a_start_that_has_just_passed_is_refused_to_a_person_and_means_tomorrow_to_a_script() {
+    let site = Site::start();
+    let moment = |value: &Value| parse_iso(value.as_str().unwrap()).unwrap();
+    let now = moment(&site.run("anna", "add n2 --type operator_hold -f json", 0).json()["asserted_at"]);
+    let passed = now.replace_second(0).unwrap() - time::Duration::minutes(5);
+    let from = format!("{:02}:{:02} UTC", passed.hour(), passed.minute());
+    let add = "node maintenance add n1 --type scheduled_window --until 4h -f json --from";
+    let arguments: Vec<&str> = add.split(' ').chain([from.as_str()]).collect();
+
+    let (_person, input) = terminal(80);
+    let mut command = apelora(site.0.server().dir.path(), &site.0.login("anna"), &arguments);
+    let refused = command.stdin(input).output().unwrap();
+    assert_eq!(refused.status.code(), Some(2), "{refused:?}");
+    assert_says(&String::from_utf8(refused.stderr).unwrap(), &["(at once)", "(next time)"]);
+    assert_eq!(site.holds("--planned"), "");
+
+    let planned = site.0.ok("anna", &arguments);
+    assert_says(&planned.err, &["warning: --from has no date, and has just passed"]);
+    assert_eq!(moment(&planned.json()["extra"]["from"]), passed + time::Duration::DAY);
 }
 
 #[test]

@@ -80,6 +80,30 @@ fn a_mistake_in_an_environment_file_is_named_with_that_file() {
 }
 
 #[test]
+fn config_set_reads_a_list_of_machine_accounts_and_warns_of_one_that_does_not_exist() {
+    let dir = folder();
+    let (dir, root) = (dir.path(), dir.path().to_str().unwrap());
+    let hash = "$2b$05$s2cUKv74ee1mKpoU3kRiqOKUQScwfzR13pSOplP0F3119A0G..Pbq";
+    let accounts = format!("robot:{hash}\nci:{hash}\n");
+    let toml = format!("auth_strategy = 'http_basic'\nhttp_basic_user_file = '{root}/etc/apelora/users'\n");
+    install(dir, &[("apelora.toml", toml.as_str()), ("users", accounts.as_str())]);
+    let (user, group) = dir.metadata().map(|own| (own.uid(), own.gid())).unwrap();
+    let users = ["apelora", "apelora-worker"].map(|name| format!("{name}:x:{user}:{group}::/:/bin/false\n"));
+    fs::write(dir.join("etc/passwd"), users.concat()).unwrap();
+    // The only program on the path, so that no service of this machine is restarted.
+    fs::write(dir.join("systemctl"), "#!/bin/sh\n").unwrap();
+    fs::set_permissions(dir.join("systemctl"), fs::Permissions::from_mode(0o755)).unwrap();
+
+    let unknown = "warning: no account is called 'ci robot'; separate several names with commas\n";
+    for (value, warning, is_machine) in [("ci robot", unknown, false), (r#"["robot", "ci"]"#, "", true)] {
+        let output = run(dir, &[("PATH", root)], &["config", "set", "machine_accounts", value]);
+        assert_eq!((output.code, output.err.as_str()), (0, warning), "{output:?}");
+        let list = run(dir, &[], &["user", "list", "-f", "json"]).json();
+        assert_eq!([&list["users"][0]["machine"], &list["users"][1]["machine"]], [is_machine; 2], "{value}");
+    }
+}
+
+#[test]
 fn a_client_finds_the_installed_server_and_survives_a_broken_file() {
     let (server, dir) = (TestServer::start(&[]), folder());
     install(dir.path(), &[("apelora.toml", &format!("endpoint = \"{}\"\n", server.url))]);
