@@ -127,7 +127,7 @@ fn a_backup_without_room_names_the_hidden_file_of_a_killed_one() {
 
     let refused = run(dir, &[], &["db", "backup"]);
     let hint =
-        format!("Unless another backup is running, delete {}", fs::canonicalize(hidden).unwrap().display());
+        format!("Unless another backup is running, delete {}.", fs::canonicalize(hidden).unwrap().display());
     assert!(refused.code == 1 && refused.err.contains(&hint), "{refused:?}");
 }
 

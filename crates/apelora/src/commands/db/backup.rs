@@ -162,7 +162,7 @@ fn delete_abandoned(folder: &Path) -> Option<String> {
         }
         if age() > Some(ABANDONED_AFTER) {
             Unfinished(entry.path()).delete();
-        } else {
+        } else if !entry.file_name().to_string_lossy().ends_with("-journal") {
             left = Some(entry.path().display().to_string());
         }
     }
