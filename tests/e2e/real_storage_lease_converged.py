@@ -18,6 +18,13 @@ from guests.lease.member import boot_id, ipv4
 
 # In seconds.
 TOTAL_CUT, CLOSES_WITHIN, RETURNS_WITHIN = 600, 45, 240
+# Tells a closed valve from a Ceph that is down, and both from a client that waits on an old connection.
+WHY_NO_WRITES = f"""
+    nft list chain inet apelora_valve_spare lease || true
+    timeout 20 ceph osd dump || true
+    timeout 20 rados --pool {ceph.POOL} put probe /etc/hostname && echo "a new client writes"
+    ss --tcp --numeric --options --info --processes | grep -A 1 writer || true
+"""
 CERTIFICATE = "/etc/mysql/apelora.pem"
 CREATE_NODE = """python3 -c '
 import urllib.request
@@ -61,7 +68,11 @@ class Site:
         first = wait_until(lambda: self.written(host), f"the client of {host.name} starts", RETURNS_WITHIN)
         # The next write may be under way already.
         later = first["stored"] + 2
-        wait_until(lambda: self.written(host)["stored"] >= later, f"{host.name} writes to Ceph", RETURNS_WITHIN)
+        try:
+            wait_until(lambda: self.written(host)["stored"] >= later, f"{host.name} writes to Ceph", RETURNS_WITHIN)
+        except TimeoutError as error:
+            error.add_note(host.shell(WHY_NO_WRITES))
+            raise
 
     def expect_return(self, event: str) -> None:
         """Every client writes to Ceph, every server to the database, and every member is armed."""
