@@ -6,7 +6,8 @@ The scenarios run one after the other on one cluster, the page first. `page` is 
 after the repair. protect_setup.py has `flags`, `outside` and `database`, and protect_upgrade.py has `upgrade`.
 `year-servers` (protect_servers.py) and `year-changes` (protect_changes.py) go on with the installation that they find,
 or make one. They change the cluster's members, so no other scenario can follow them. `lease` (protect_lease.py) makes
-an installation without BMCs, and must be last too. JOB limits these three to some jobs, and
+an installation without BMCs, and must be last too. So must `restore` (protect_restore.py), which loses all hosts.
+JOB limits these four to some jobs, and
 `SCENARIO:not:JOB,...` to all others. If `lxd` (protect_lxd.py) is among the scenarios, the cluster is Debian's LXD.
 
     APELORA_TEST_NO_CUTS=1       skips the failure that follows each job
@@ -29,6 +30,7 @@ import protect_console
 import protect_lease
 import protect_lxd
 import protect_page as page
+import protect_restore
 import protect_servers
 from harness import ROOT, Skip, equal, report
 from incus_cluster import LXD, MEMBERS, ran_once
@@ -184,7 +186,12 @@ ALL = {
     "lxd": protect_lxd.after_the_page,
     **SCENARIOS,
 }
-YEARS = {"year-servers": protect_servers.YEAR, "year-changes": protect_changes.YEAR, "lease": protect_lease.YEAR}
+YEARS = {
+    "year-servers": protect_servers.YEAR,
+    "year-changes": protect_changes.YEAR,
+    "restore": protect_restore.YEAR,
+    "lease": protect_lease.YEAR,
+}
 
 
 def parse(scenario: str) -> Callable[[Lab], Cases]:

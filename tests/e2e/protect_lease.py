@@ -8,6 +8,7 @@ import json
 import re
 import time
 
+import protect_restore
 from harness import equal
 from incus_cluster import lives, ran_once
 from protect_lab import RECEIVER, Lab, at_once
@@ -407,6 +408,9 @@ YEAR = Year(
         "package": [a_reinstalled_package_comes_into_use_and_closes_no_valve],
         "reinstall": [a_server_that_was_cut_off_is_reinstalled_and_cut_off_again],
         "open-valve": [open_valve_needs_neither_peers_nor_database],
+        "restore-armed": [protect_restore.armed_survivors_of_a_restore_close_no_valve],
+        "restore-barred": [protect_restore.a_barred_survivor_reboots_before_it_joins],
+        "restore-closed": [protect_restore.a_closed_survivor_reboots_before_it_joins],
         "bmcs": [
             bmcs_are_added,
             a_power_loss_with_a_dead_bmc_needs_nobody,

@@ -163,19 +163,29 @@ class Site:
         lab, host = self.lab, dead.host
         self.forget_moved_writer(dead)
         lab.cluster.remove(dead.name)
-        dead.remove()
-        # Unlike a kernel, the lab's network namespace keeps the tables of the boot that has ended.
-        call("ip", "netns", "exec", host.namespace, "chroot", lab.base, "nft", "flush", "ruleset")
+        self.wipe(dead)
         shutil.rmtree(lab.cluster.folder / dead.name)
-        dead.reconnect()
-        dead.set_cards("up")
-        lab.bmcs.switch_on(dead.name)
         lab.spares.insert(0, host)
         new = Server(lab.new_server())
         # The lab runs Incus outside of the host's processes, where the lease's agent looks for it.
         host.run("cp /usr/bin/sleep incusd && systemd-run --quiet /root/incusd infinity")
         self.servers = [*self.others(dead), new]
         return new
+
+    def new_system(self, dead: Server) -> None:
+        """Gives a server a new Debian with the package. Its Incus keeps its data."""
+        self.wipe(dead)
+        dead.host.reinstall()
+        dead.host.run("apt-get install -y ./apelora_*.deb")
+        self.servers[self.servers.index(dead)] = Server(dead.host)
+
+    def wipe(self, dead: Server) -> None:
+        dead.remove()
+        # Unlike a kernel, the lab's network namespace keeps the tables of the boot that has ended.
+        call("ip", "netns", "exec", dead.host.namespace, "chroot", self.lab.base, "nft", "flush", "ruleset")
+        dead.reconnect()
+        dead.set_cards("up")
+        self.lab.bmcs.switch_on(dead.name)
 
     def forget_moved_writer(self, server: Server) -> None:
         """Deletes the container that has left the server. It must never have had two writers."""

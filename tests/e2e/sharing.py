@@ -551,18 +551,18 @@ def cases(story, stack):
     return [(method.__doc__, lambda method=method: run(method)) for method in methods]
 
 
-def main():
+def main(stories):
     # With HTTPS, the servers listen on all addresses.
     if sys.argv[1:2] != ["--in-namespace"]:
-        os.execvp("unshare", ["unshare", "--net", "--mount", sys.executable, __file__, "--in-namespace", *sys.argv[1:]])
+        again = [sys.executable, sys.argv[0], "--in-namespace", *sys.argv[1:]]
+        os.execvp("unshare", ["unshare", "--net", "--mount", *again])
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     os.umask(0o022)
-    stories = [Changes, Failures, Joins, Sqlite]
     chosen = [story for story in stories if not sys.argv[2:] or story.__name__.lower() in sys.argv[2:]]
     with contextlib.ExitStack() as stack:
         report([case for story in chosen for case in cases(story, stack)])
 
 
 if __name__ == "__main__":
-    main()
+    main([Changes, Failures, Joins, Sqlite])

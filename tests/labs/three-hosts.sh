@@ -55,7 +55,7 @@ make() {
 # files I: the folders that a host does not share with this machine.
 files() {
   local own=$DIR/h$1
-  mkdir -p "$own"/{etc,run,mysql,apelora,galera,backups,tmp,log,enabled}
+  mkdir -p "$own"/{etc,run,mysql,apelora,galera,backup-notes,backups,tmp,log,enabled}
   chmod 1777 "$own/tmp"
   cp -a /etc/. "$own/etc"
   rm -rf "$own/etc/apelora" "$own"/etc/mysql/apelora.pem "$own"/etc/mysql/mariadb.conf.d/90-apelora.cnf "$own"/etc/systemd/system/mariadb.service.d
@@ -90,9 +90,10 @@ power_on() {
   ip netns exec "$TAG$1" unshare --mount --uts --ipc --pid --fork --mount-proc setsid bash -c '
     own=$1
     mount --bind "$(realpath "$2/apelora")" "$own/run/bin/apelora"
-    mkdir -p /var/lib/apelora /var/lib/apelora-galera /var/backups
+    mkdir -p /var/lib/apelora /var/lib/apelora-galera /var/lib/apelora-backup /var/backups
     mount --bind "$own/apelora" /var/lib/apelora
     mount --bind "$own/galera" /var/lib/apelora-galera
+    mount --bind "$own/backup-notes" /var/lib/apelora-backup
     mount --bind "$own/backups" /var/backups
     mount --bind "$own/mysql" /var/lib/mysql
     mkdir -p "$own/run/host"

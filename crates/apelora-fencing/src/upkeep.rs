@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 pub struct Upkeep {
     /// When Apelora last wrote a good backup there.
     pub backed_up_at: Option<i64>,
-    /// Whether the timer of the daily backup is enabled.
-    pub has_daily_backup: bool,
+    /// Since when the timer of the daily backup is enabled, if it is.
+    pub daily_since: Option<i64>,
     /// Whether the latest daily backup has failed.
     pub has_backup_failed: bool,
     /// The certificates that stop working at their end.

@@ -1,5 +1,7 @@
 //! The Incus client.
 
+pub(crate) mod trust;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -101,38 +103,6 @@ impl Client {
     /// Reads the certificate that the daemon presents, as PEM. All members of a cluster have the same one.
     pub async fn certificate(&self, deadline: Instant) -> Result<String, IncusError> {
         Ok(self.get_object::<RawCertificate>(ApiRequest::Server, deadline).await?.0.environment.0.certificate)
-    }
-
-    /// Adds a client certificate (its DER form in base64) to the trust store, unless it is there already.
-    ///
-    /// Call this only at an operator's request.
-    pub async fn trust_certificate(
-        &self,
-        name: &str,
-        certificate: &str,
-        deadline: Instant,
-    ) -> Result<(), IncusError> {
-        match self.get_sync::<IgnoredAny>(ApiRequest::Trust { name, certificate }, deadline).await {
-            Err(error) if error.code() == Some(409) => Ok(()),
-            answer => answer.map(drop),
-        }
-    }
-
-    /// Has this client's own certificate trusted, with a token of `incus config trust add` or `lxc config trust add`.
-    ///
-    /// Call this only at an operator's request.
-    pub async fn redeem_token(&self, token: &str, deadline: Instant) -> Result<(), IncusError> {
-        let redeem = |field| self.get_sync::<IgnoredAny>(ApiRequest::Redeem { field, token }, deadline);
-        match redeem("trust_token").await {
-            // LXD 5.0 knows only this field. Later versions refuse a request that has both.
-            Err(error) if error.code() == Some(403) => redeem("password").await.map(drop).map_err(|_| error),
-            answer => answer.map(drop),
-        }
-    }
-
-    /// Like [`redeem_token`](Self::redeem_token), for a token of `lxc auth identity create`.
-    pub async fn redeem_identity_token(&self, token: &str, deadline: Instant) -> Result<(), IncusError> {
-        self.get_sync::<IgnoredAny>(ApiRequest::RedeemIdentity { token }, deadline).await.map(drop)
     }
 
     /// Reads the member list, as the answering member sees it.

@@ -28,12 +28,14 @@
 //! | [`Client::set_cluster_group`] | the same with `volatile.cluster.group` | 1 MiB |
 //! | [`Client::evacuate`], [`Client::restore`] | `POST /1.0/cluster/members/{name}/state` with `evacuate`, `restore` | 1 MiB |
 //! | [`Client::trust_certificate`], [`Client::redeem_token`] | `POST /1.0/certificates` | 1 MiB |
+//! | [`Client::trusted_clients`] | `GET /1.0/certificates?recursion=1` | 8 MiB |
+//! | [`Client::distrust_certificate`] | `DELETE /1.0/certificates/{fingerprint}` | 1 MiB |
 //! | [`Client::redeem_identity_token`] | `POST /1.0/auth/identities/tls` | 1 MiB |
 //! | [`Client::wait`] | `GET {operation}/wait?timeout={seconds}`, `GET {operation}` | 1 MiB |
 //!
-//! The client cannot send other requests: it never kills or deletes anything, and sets no other key. Apelora evacuates
-//! or restores a member, stops or live-migrates an instance, and adds a certificate only at an operator's
-//! request; `clippy.toml` forbids these calls elsewhere.
+//! The client cannot send other requests: it kills nothing, deletes nothing but a trusted certificate, and sets no other
+//! key. Apelora evacuates or restores a member, stops or live-migrates an instance, and adds or removes a certificate only
+//! at an operator's request; `clippy.toml` forbids these calls elsewhere.
 //!
 //! In the recordings, an instance adds about 2 KB to the instance list. The limit of 64 MiB therefore fits
 //! ten thousand instances even at 6 KB each. A larger list fails with an explicit error. Large answers are
@@ -86,6 +88,7 @@ mod strict_json;
 mod url;
 
 pub use client::Client;
+pub use client::trust::TrustedCertificate;
 pub use device::{Device, DevicePath};
 pub use error::{IncusError, NameProblem, Problem, RefusalKind};
 pub use events::Subscription;

@@ -40,7 +40,9 @@ pub(crate) enum ApiRequest<'a> {
     SetKey { project: &'a str, name: &'a str, description: &'a str, key: &'a str, value: &'a str },
     Evacuate { member: &'a str },
     Restore { member: &'a str },
+    Trusted,
     Trust { name: &'a str, certificate: &'a str },
+    Distrust { fingerprint: &'a str },
     Redeem { field: &'a str, token: &'a str },
     RedeemIdentity { token: &'a str },
     Operation(&'a OperationId),
@@ -54,6 +56,7 @@ impl ApiRequest<'_> {
             Self::Trust { .. } | Self::Redeem { .. } | Self::RedeemIdentity { .. } => Method::Post,
             Self::Start { .. } | Self::Stop { .. } => Method::Put,
             Self::SetKey { .. } => Method::Patch,
+            Self::Distrust { .. } => Method::Delete,
             _ => Method::Get,
         }
     }
@@ -73,6 +76,7 @@ impl ApiRequest<'_> {
             | Self::Pools { .. }
             | Self::CustomVolume { .. }
             | Self::Network { .. }
+            | Self::Trusted
             | Self::Projects
             | Self::PlacementGroup { .. }
             | Self::Hardware { .. } => 8 * MIB,
@@ -86,6 +90,7 @@ impl ApiRequest<'_> {
             Method::Post => "POST",
             Method::Put => "PUT",
             Method::Patch => "PATCH",
+            Method::Delete => "DELETE",
             _ => "GET",
         };
         format!("{method} {}", self.path())
@@ -128,6 +133,7 @@ impl ApiRequest<'_> {
                 check_name("member", member)
             }
             Self::Hardware { member } => check_name(TARGET, member),
+            Self::Distrust { fingerprint } => check_name("certificate", fingerprint),
             Self::Pools { project: Some(project) } => check_name("project", project),
             Self::CustomVolume { project, pool, name } => {
                 check_name("project", project)?;
@@ -195,6 +201,10 @@ impl ApiRequest<'_> {
                 format!("/1.0/instances/{}/state?project={}", encode(name), encode(project))
             }
             Self::Trust { .. } | Self::Redeem { .. } => "/1.0/certificates".to_owned(),
+            Self::Trusted => "/1.0/certificates?recursion=1".to_owned(),
+            Self::Distrust { fingerprint } => {
+                format!("/1.0/certificates/{}", utf8_percent_encode(fingerprint, ENCODED))
+            }
             Self::RedeemIdentity { .. } => "/1.0/auth/identities/tls".to_owned(),
             Self::Operation(operation) => operation.as_str().to_owned(),
             Self::Wait { operation, seconds } => format!("{operation}/wait?timeout={seconds}"),

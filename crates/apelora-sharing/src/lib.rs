@@ -6,6 +6,7 @@
 mod catch_up;
 mod gate;
 mod head;
+pub mod restore;
 mod roster;
 mod token;
 mod version;

@@ -15,7 +15,7 @@ use crate::{DatabaseFile, FileError, Store, StoreError};
 pub struct Outline {
     /// The version of the shared configuration, if the hosts share one.
     pub head: Option<Head>,
-    /// The hosts on which a worker runs, or has lately.
+    /// The hosts on which a worker runs, or has failed lately.
     pub workers: BTreeSet<String>,
     /// The name and the id of each target of messages.
     pub targets: BTreeSet<(String, String)>,
@@ -29,8 +29,8 @@ const TARGET: &str = crate::messages::TARGETS;
 
 /// Each table with its query, which all engines understand.
 const QUERIES: [(&str, &str); 4] = [
-    (CONFIGURATION, "SELECT head FROM apelora_configuration"),
-    (WORKER, "SELECT report FROM apelora_worker"),
+    (CONFIGURATION, "SELECT head FROM apelora_configuration WHERE head IS NOT NULL"),
+    (WORKER, "SELECT report FROM apelora_worker WHERE at > 0"),
     (TARGET, "SELECT concat(name, ' ', id) FROM apelora_target"),
     (
         "node_maintenance",
@@ -51,7 +51,7 @@ impl Outline {
         }
     }
 
-    /// Reads the head and the workers from the output of `mariadb-dump`, on a host that has no MariaDB yet.
+    /// Reads only the head and the workers from the output of `mariadb-dump`, on a host that has no MariaDB yet.
     ///
     /// # Errors
     /// Fails if the dump is incomplete, or not one of Apelora's database.
@@ -67,6 +67,8 @@ impl Outline {
                 table = [CONFIGURATION, WORKER].into_iter().find(|table| *table == name);
             }
             if let Some(table) = table {
+                // A worker that has stopped leaves its row with the time 0. The added sign makes that report unreadable.
+                let line = if table == WORKER { line.replace("',0,'{", "',0,'-{") } else { line.to_string() };
                 literals(&line).iter().for_each(|text| outline.add(table, text));
             }
             table = table.filter(|_| !line.ends_with(';'));
@@ -129,6 +131,7 @@ mod tests {
 CREATE TABLE `apelora_migration` (
 INSERT INTO `apelora_worker` VALUES
 ('a',1,'{\"host\":{\"name\":\"s1.example.org\",\"member\":\"s1\"}}'),
+('c',0,'{\"host\":{\"name\":\"stopped\",\"member\":null}}'),
 ('b',1,'{\"host\":{\"name\":\"w\\\";\",\"member\":null}}');
 INSERT INTO `nodes` VALUES
 (1,'{\"host\":{\"name\":\"extra\"}}');

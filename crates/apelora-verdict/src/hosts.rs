@@ -181,7 +181,9 @@ fn silent(facts: &Facts<'_>, shared: &Shared) -> Vec<Draft> {
     }
     for name in gone {
         let (what, command) = match shared.head.hosts[name].role {
-            Role::Worker => ("has a worker's place", format!("apelora host add NEW --replace {name}")),
+            Role::Worker => {
+                ("has a worker's place", format!("apelora host add NEW --replace {}", shell_quote(name)))
+            }
             Role::Member => ("is a host of Apelora", format!("apelora host remove {}", shell_quote(name))),
         };
         let sentence = format!("{name} has left the cluster, and still {what}.");

@@ -42,8 +42,9 @@ fn backups(facts: &Facts<'_>) -> Option<Draft> {
         _ => format!("The last good backup was made {} ago, on {host}.", format_duration(age)),
     });
     let fails = |it: &Upkeep| {
-        let is_overdue = it.backed_up_at.is_some_and(|at| at < facts.now - BACKUP_OVERDUE);
-        it.has_daily_backup && (it.has_backup_failed || is_overdue)
+        let is_overdue =
+            it.backed_up_at.is_some_and(|at| it.daily_since.max(Some(at)) < Some(facts.now - BACKUP_OVERDUE));
+        it.daily_since.is_some() && (it.has_backup_failed || is_overdue)
     };
     let failing = facts.workers.iter().filter(|worker| fails(&worker.upkeep)).map(|worker| &worker.host.name);
     let failing = Names::from_iter(BTreeSet::from_iter(failing));
@@ -89,8 +90,9 @@ fn ending(certificate: &Certificate, hosts: &Names, now: i64) -> Draft {
              enable`, and install the new one on each device."
         ),
         Purpose::Cluster => format!(
-            "The worker's certificate for the cluster on {on} {ends} ({name}), and nothing is protected without it. Delete \
-             its key, and run `apelora setup` there."
+            "The worker's certificate for the cluster on {on} {ends} ({name}), and nothing is protected without it. Have \
+             the cluster trust a new one, and then replace the certificate and its key. `apelora config apply` gives them to \
+             the other hosts."
         ),
         Purpose::Database => format!(
             "The certificate of the replicated database {ends}, and its hosts cannot connect without it. See 'Replace the \

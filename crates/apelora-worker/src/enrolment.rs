@@ -5,7 +5,7 @@ use std::time::Duration;
 use apelora_fencing::bmc_map::parse_fingerprint;
 use apelora_http::{Endpoint, LeafCertificate, Trust, pem};
 use apelora_incus::{Client, endpoint};
-pub use apelora_incus::{HealingSetting, IncusError, Member, RefusalKind, View};
+pub use apelora_incus::{HealingSetting, IncusError, Member, RefusalKind, TrustedCertificate, View};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use futures_util::future::join_all;
@@ -18,6 +18,12 @@ use crate::config::IncusConfig;
 
 /// The name of the certificate in Incus' trust store.
 pub const CERTIFICATE_NAME: &str = "apelora-worker";
+/// Begins its name in a restored installation. The Unix time of the restore follows.
+const RESTORED_NAME: &str = "apelora-worker-restored-";
+
+/// Its name if it was trusted by a token from [`TOKEN_COMMANDS`].
+const TOKEN_NAME: &str = "apelora";
+
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The commands that print a [`Token`].
@@ -59,6 +65,22 @@ impl Token {
     }
 }
 
+/// The name for the certificate of an installation that was restored at this Unix time, or never if that is 0.
+#[must_use]
+pub fn certificate_name(restored_at: u64) -> String {
+    if restored_at == 0 { CERTIFICATE_NAME.to_owned() } else { format!("{RESTORED_NAME}{restored_at}") }
+}
+
+/// The reverse of [`certificate_name`]; `None` for a name that is not Apelora's.
+#[must_use]
+pub fn restored_at(name: &str) -> Option<u64> {
+    if [CERTIFICATE_NAME, TOKEN_NAME].contains(&name) {
+        Some(0)
+    } else {
+        name.strip_prefix(RESTORED_NAME)?.parse().ok()
+    }
+}
+
 fn deadline() -> Instant {
     Instant::now() + TIMEOUT
 }
@@ -87,6 +109,55 @@ pub fn former_certificates(config: &IncusConfig, present: &str) -> Vec<String> {
     former.into_iter().flatten().map(|id| id.0).collect()
 }
 
+/// Sends a request to one endpoint of `config` after the other, until it succeeds.
+async fn at_any<T>(
+    config: &IncusConfig,
+    request: impl AsyncFn(&Client) -> Result<T, IncusError>,
+) -> Result<T, String> {
+    first_answer(config.access().map_err(|error| error.to_string())?.clients().await, request).await
+}
+
+async fn first_answer<T>(
+    clients: Vec<Client>,
+    request: impl AsyncFn(&Client) -> Result<T, IncusError>,
+) -> Result<T, String> {
+    let mut causes = Vec::new();
+    for client in clients {
+        match request(&client).await {
+            Ok(answer) => return Ok(answer),
+            Err(error) => causes.push(error.to_string()),
+        }
+    }
+    Err(causes.join("; "))
+}
+
+/// Lists the clients that the cluster trusts.
+///
+/// # Errors
+/// Fails if no endpoint answers. The message has the cause for each.
+pub async fn trusted(config: &IncusConfig) -> Result<Vec<TrustedCertificate>, String> {
+    at_any(config, async |client| client.trusted_clients(deadline()).await).await
+}
+
+/// Makes the cluster trust a certificate, given in its DER form.
+///
+/// # Errors
+/// Fails like [`trusted`].
+#[expect(clippy::disallowed_methods, reason = "a person runs `apelora setup --restore`")]
+pub async fn trust(config: &IncusConfig, name: &str, certificate: &[u8]) -> Result<(), String> {
+    let certificate = BASE64_STANDARD.encode(certificate);
+    at_any(config, async |client| client.trust_certificate(name, &certificate, deadline()).await).await
+}
+
+/// Ends the cluster's trust in a certificate.
+///
+/// # Errors
+/// Fails like [`trusted`].
+#[expect(clippy::disallowed_methods, reason = "a person runs `apelora setup --restore`")]
+pub async fn withdraw(config: &IncusConfig, fingerprint: &str) -> Result<(), String> {
+    at_any(config, async |client| client.distrust_certificate(fingerprint, deadline()).await).await
+}
+
 /// Makes the cluster trust the client certificate of `config`. It may do so already.
 ///
 /// Without a token, an endpoint of `config` must admit this process, as the Unix socket admits root. With a
@@ -94,7 +165,7 @@ pub fn former_certificates(config: &IncusConfig, present: &str) -> Vec<String> {
 ///
 /// # Errors
 /// Fails if no endpoint takes the certificate. The message has the cause for each.
-pub async fn enrol(config: &IncusConfig, token: Option<&Token>) -> Result<Enrolled, String> {
+pub async fn enrol(config: &IncusConfig, name: &str, token: Option<&Token>) -> Result<Enrolled, String> {
     let mut config = config.clone();
     config.urls.extend(token.iter().flat_map(|token| &token.addresses).map(|host| format!("https://{host}")));
     // A token may list addresses that cannot be written as a URL, such as link-local ones.
@@ -110,18 +181,16 @@ pub async fn enrol(config: &IncusConfig, token: Option<&Token>) -> Result<Enroll
     let file = config.client_cert.and_then(|path| std::fs::read(path).ok()).unwrap_or_default();
     let chain = pem::certificates(&file).map_err(|problem| format!("the client certificate: {problem}"))?;
     let certificate = chain.first().map(|leaf| BASE64_STANDARD.encode(leaf)).unwrap_or_default();
-    let mut causes = Vec::new();
-    for client in clients {
-        match enrol_at(&client, &certificate, token).await {
-            Ok(enrolled) => return Ok(enrolled),
-            Err(error) => causes.push(error.to_string()),
-        }
-    }
-    Err(causes.join("; "))
+    first_answer(clients, async |client| enrol_at(client, name, &certificate, token).await).await
 }
 
 #[expect(clippy::disallowed_methods, reason = "a person runs `apelora setup`")]
-async fn enrol_at(client: &Client, certificate: &str, token: Option<&Token>) -> Result<Enrolled, IncusError> {
+async fn enrol_at(
+    client: &Client,
+    name: &str,
+    certificate: &str,
+    token: Option<&Token>,
+) -> Result<Enrolled, IncusError> {
     if let Some(token) = token {
         match client.server(deadline()).await {
             Err(error) if error.refusal() == Some(RefusalKind::Untrusted) => {
@@ -133,7 +202,7 @@ async fn enrol_at(client: &Client, certificate: &str, token: Option<&Token>) -> 
             answer => drop(answer?),
         }
     } else if matches!(client.endpoint(), Endpoint::Unix(_)) {
-        client.trust_certificate(CERTIFICATE_NAME, certificate, deadline()).await?;
+        client.trust_certificate(name, certificate, deadline()).await?;
     }
     Ok(Enrolled { view: client.view(deadline()).await?, certificate: client.certificate(deadline()).await? })
 }

@@ -105,6 +105,10 @@ impl ClusterState {
             Some(RequestFault::Slow(_)) | None => {}
         }
         match (method, path.as_slice()) {
+            (_, ["certificates", rest @ ..]) if projects.is_none() => {
+                self.require_database(request, QueryKind::Other, now)?;
+                Ok(self.answer_about_trust(method, rest, &request.call.body).into())
+            }
             ("GET", ["cluster"]) => {
                 self.require_database(request, QueryKind::Other, now)?;
                 Ok(Answer::sync(&self.cluster_json(request.member)).into())
@@ -271,7 +275,7 @@ impl ClusterState {
     fn allowed_projects(&self, caller: &Caller) -> Option<Option<Vec<String>>> {
         match caller {
             Caller::Socket => Some(None),
-            Caller::Tls(fingerprint) => self.trusted.get(fingerprint.as_ref()?).cloned(),
+            Caller::Tls(fingerprint) => Some(self.trusted.get(fingerprint.as_ref()?)?.projects.clone()),
         }
     }
 

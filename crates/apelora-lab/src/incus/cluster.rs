@@ -193,7 +193,11 @@ impl Cluster {
     /// Trusts a client certificate (DER form), for all projects or only for some.
     pub fn trust(&self, der: &[u8], restricted_to: Option<&[&str]>) {
         let projects = restricted_to.map(|all| all.iter().map(|name| (*name).to_owned()).collect());
-        self.shared.lock_current().0.trusted.insert(fingerprint(der), projects);
+        self.shared
+            .lock_current()
+            .0
+            .trusted
+            .insert(fingerprint(der), super::trust::Trusted { name: "client".to_owned(), projects });
     }
 
     /// Stops trusting a client certificate (DER form).

@@ -42,10 +42,10 @@ pub(super) struct ClusterState {
     pub(super) operation_count: u64,
     /// How long the start of an instance takes, in nanoseconds.
     pub(super) start_time: i64,
-    /// The trusted certificates, with the projects to which they are restricted.
+    /// The trusted certificates.
     ///
     /// The key is the SHA-256 digest of the certificate's DER form.
-    pub(super) trusted: BTreeMap<String, Option<Vec<String>>>,
+    pub(super) trusted: BTreeMap<String, super::trust::Trusted>,
     /// The cluster certificate in PEM form, and its SHA-256 fingerprint.
     pub(super) certificate: (String, String),
     /// The setting `acme.domain`.

@@ -48,6 +48,7 @@ mod settings;
 mod start;
 #[cfg(test)]
 mod tests;
+mod trust;
 
 pub use cluster::{Cluster, ClusterError};
 pub use event::{ClusterEvent, EventKind, InstanceName};

@@ -20,17 +20,19 @@ fn certificate(lifetime: i64, left: i64) -> Upkeep {
 
 #[test]
 fn only_a_daily_backup_that_fails_is_a_risk() {
-    for (has_daily_backup, has_backup_failed, days, expected) in [
-        (false, false, None, None),
-        (true, false, None, None),
-        (true, false, Some(1), Some(("last_backup", 0))),
-        (false, true, Some(400), Some(("last_backup", 0))),
-        (true, true, None, Some(("backup_failing", 1))),
-        (true, true, Some(1), Some(("backup_failing", 1))),
-        (true, false, Some(4), Some(("backup_failing", 1))),
+    let (long, today) = (Some(-99 * DAY), Some(0));
+    for (daily_since, has_backup_failed, days, expected) in [
+        (None, false, None, None),
+        (long, false, None, None),
+        (long, false, Some(1), Some(("last_backup", 0))),
+        (today, false, Some(9), Some(("last_backup", 0))),
+        (None, true, Some(400), Some(("last_backup", 0))),
+        (today, true, None, Some(("backup_failing", 1))),
+        (long, true, Some(1), Some(("backup_failing", 1))),
+        (long, false, Some(4), Some(("backup_failing", 1))),
     ] {
         let backed_up_at = days.map(|days: i64| -days * DAY);
-        let cluster = with(Upkeep { backed_up_at, has_daily_backup, has_backup_failed, ..Upkeep::default() });
+        let cluster = with(Upkeep { backed_up_at, daily_since, has_backup_failed, ..Upkeep::default() });
         let status = cluster.verdict();
         assert_eq!(status.findings.first().map(|it| (&*it.code, status.level().exit_code())), expected);
         assert_eq!(

@@ -58,6 +58,16 @@ pub(crate) enum HostCommand {
         #[arg(long, short)]
         yes: bool,
     },
+    /// End this host's worker and database, and print the receipt for `setup --restore`.
+    ///
+    /// It needs no other host, and deletes no data. While the installation works, use `host remove` instead.
+    Leave {
+        /// Do not ask
+        #[arg(long, short)]
+        yes: bool,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
     /// Give hosts that have joined a worker, a server and a node of the database, one after the other.
     Promote {
         /// Names of the hosts

@@ -15,6 +15,21 @@ pub(crate) struct SetupArgs {
     /// With a token: replace this host's configuration even if it differs from the shared one
     #[arg(long, requires = "join")]
     pub(crate) discard_differences: bool,
+    /// Bring a lost installation back, from this copy of /etc/apelora of a worker's host
+    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["join", "admin", "admin_password_file"])]
+    pub(crate) restore: Option<PathBuf>,
+    /// With --restore: the backup of the database. Leave it out for a database that you run yourself
+    #[arg(long, value_name = "FILE", requires = "restore", conflicts_with_all = ["database_url", "database_url_file"])]
+    pub(crate) backup: Option<PathBuf>,
+    /// With --restore: the old workers' hosts that were reinstalled, or are off and stay off
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', requires = "restore", value_parser = trimmed)]
+    pub(crate) lost: Vec<String>,
+    /// With --restore: what `apelora host leave` has printed on each old worker's host that still has its system
+    #[arg(long, value_name = "NAME=CODE,...", value_delimiter = ',', requires = "restore", value_parser = trimmed)]
+    pub(crate) ended: Vec<String>,
+    /// With --restore: go on although the copy, the backup and the cluster do not fit together
+    #[arg(long, requires = "restore")]
+    pub(crate) accept_mismatch: bool,
     /// Address at which the other hosts reach this one's agent [default: the one that faces the cluster, port 7385]
     #[arg(long, value_name = "IP[:PORT]", value_parser = agent_address)]
     pub(crate) address: Option<SocketAddr>,
@@ -56,6 +71,12 @@ pub(crate) struct SetupArgs {
 pub(crate) enum ProductName {
     Incus,
     Lxd,
+}
+
+fn trimmed(text: &str) -> Result<String, &'static str> {
+    Some(text.trim().to_owned())
+        .filter(|text| !text.is_empty())
+        .ok_or("put no space after a comma, and no comma at the end")
 }
 
 /// Parses the value of `--address`.

@@ -1,7 +1,7 @@
 //! `apelora db upgrade|status|backfill|backup|restore|restored|copy`: database administration.
 
 mod backup;
-pub(super) mod checksum;
+mod checksum;
 mod copy;
 mod place;
 mod restore;
@@ -16,6 +16,9 @@ use apelora_store::{
 };
 use serde_json::{Value, json};
 
+pub(super) use self::place::with_store;
+pub(super) use self::restore_file::outline_of;
+pub(super) use self::taken_back::about_targets;
 use super::server;
 use crate::cli::{DbArgs, DbCommand};
 use crate::command_error::CommandError;

@@ -43,6 +43,9 @@ struct Listed {
 }
 
 pub(super) fn run(command: HostCommand, environment: &EnvVars) -> Result<(), CommandError> {
+    if let HostCommand::Leave { yes, output } = command {
+        return setup::leave(yes, output.format, environment);
+    }
     let files = Files::open(Installation::new(environment))?;
     Agents::refresh_own(&files)?;
     let joined = State(&files).required()?;
@@ -97,6 +100,7 @@ pub(super) fn run(command: HostCommand, environment: &EnvVars) -> Result<(), Com
             check_rename(&files, &agents, (&old, &new), environment)?;
             rename(&agents, &old, &new, yes)
         }
+        HostCommand::Leave { .. } => unreachable!("it needs no agent, and has returned above"),
         HostCommand::Promote { names, yes } => promote(&files, &agents, &names, yes),
     }
 }
@@ -131,13 +135,20 @@ fn check_rename(
             Some(_) => {}
         }
     }
-    match agents.ask_all::<HostReport>(host, Request::Refresh)?.remove(old) {
-        Some(Err(cause)) => refuse(format!("{old} must run for this, but {cause}")),
-        Some(Ok(report)) if !report.knows_renames => refuse(format!(
-            "the agent on {old} is too old; upgrade all hosts, and restart apelora-agent on each"
-        )),
-        _ => Ok(()),
+    for (name, report) in
+        agents.ask_all::<HostReport>(agents.joined.workers().chain(host), Request::Refresh)?
+    {
+        match report {
+            Err(cause) if name == old => return refuse(format!("{old} must run for this, but {cause}")),
+            Ok(report) if !report.knows_renames => {
+                return refuse(format!(
+                    "the agent on {name} is too old; upgrade that host, and restart apelora-agent there"
+                ));
+            }
+            _ => {}
+        }
     }
+    Ok(())
 }
 
 fn rename(agents: &Agents<'_>, old: &str, new: &str, is_confirmed: bool) -> Result<(), CommandError> {

@@ -16,7 +16,7 @@ use crate::file_update::write_file;
 const FILE_MAX: u64 = 64 << 10;
 
 /// What `apelora login` stores. It has no `Debug`, because it holds a password.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct SavedLogin {
     pub(crate) endpoint: String,
     /// `None` for a server without authentication.

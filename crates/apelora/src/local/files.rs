@@ -12,7 +12,7 @@ use super::settings::{NAMES, Settings};
 use crate::account::Account;
 use crate::command_error::CommandError;
 use crate::config::Installation;
-use crate::file_update::{SIZE_MAX, Staged, stage_file};
+use crate::file_update::{SIZE_MAX, Staged, stage_file, stage_replacement};
 
 /// Who may read a file besides root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,7 +96,12 @@ impl Files {
 
     /// Reads all files in `/etc/apelora` and its folders.
     pub(crate) fn read_all(&self) -> Result<BTreeMap<PathBuf, StoredFile>, CommandError> {
-        let (mut files, mut folders) = (BTreeMap::new(), vec![self.installation.file("")]);
+        self.read_folder(self.installation.file(""))
+    }
+
+    /// Like [`Self::read_all`], for a copy of that folder.
+    pub(crate) fn read_folder(&self, top: PathBuf) -> Result<BTreeMap<PathBuf, StoredFile>, CommandError> {
+        let (mut files, mut folders) = (BTreeMap::new(), vec![top]);
         while let Some(folder) = folders.pop() {
             for entry in fs::read_dir(&folder).map_err(at(&folder))? {
                 let path = entry.map_err(at(&folder))?.path();
@@ -131,6 +136,22 @@ impl Files {
         self.stage(path, content, readers)?.commit().map_err(at(path))
     }
 
+    /// Like [`Self::write`], but a file that exists gets the owner and permissions of a new one.
+    pub(crate) fn replace(&self, path: &Path, content: &[u8], readers: Readers) -> Result<(), CommandError> {
+        match self.group(readers).filter(|_| path.exists()) {
+            Some(group) => stage_replacement(path, content, group).and_then(Staged::commit).map_err(at(path)),
+            None => self.write(path, content, readers),
+        }
+    }
+
+    const fn group(&self, readers: Readers) -> Option<u32> {
+        match readers {
+            Readers::Nobody => None,
+            Readers::Worker => Some(self.worker.group),
+            Readers::Services => Some(self.server.group),
+        }
+    }
+
     /// Prepares [`Self::write`].
     pub(crate) fn stage(
         &self,
@@ -138,17 +159,12 @@ impl Files {
         content: &[u8],
         readers: Readers,
     ) -> Result<Staged, CommandError> {
-        let group = match readers {
-            Readers::Nobody => None,
-            Readers::Worker => Some(self.worker.group),
-            Readers::Services => Some(self.server.group),
-        };
         let write = || {
             if let Some(folder) = path.parent().filter(|folder| !folder.exists()) {
                 fs::create_dir_all(folder)?;
                 fs::set_permissions(folder, Permissions::from_mode(0o755))?;
             }
-            stage_file(path, content, group)
+            stage_file(path, content, self.group(readers))
         };
         write().map_err(at(path))
     }

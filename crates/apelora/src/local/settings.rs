@@ -54,7 +54,12 @@ struct Assignment {
 
 impl Settings {
     pub(crate) fn read(installation: &Installation) -> Result<Self, CommandError> {
-        let [toml, server, worker] = NAMES.map(|name| installation.file(name));
+        Self::read_folder(&installation.file(""))
+    }
+
+    /// Reads `/etc/apelora`, or a copy of it.
+    pub(crate) fn read_folder(folder: &Path) -> Result<Self, CommandError> {
+        let [toml, server, worker] = NAMES.map(|name| folder.join(name));
         // systemd reads these as they are.
         let raw = |path: &Path| {
             let text = env_file::read_file(path, SIZE_MAX).and_then(|_| fs::read_to_string(path));

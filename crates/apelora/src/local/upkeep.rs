@@ -52,14 +52,14 @@ fn read(installation: &Installation, own: Option<(Purpose, PathBuf)>) -> Upkeep 
     let files = own.into_iter().chain(https.map(|path| (Purpose::Https, path))).chain(fixed);
     Upkeep {
         backed_up_at: notes.join(SUCCEEDED).metadata().ok().map(|file| file.mtime()),
-        has_daily_backup: installation.root().join(TIMER).is_symlink(),
+        daily_since: installation.root().join(TIMER).symlink_metadata().ok().map(|link| link.mtime()),
         has_backup_failed: notes.join("failed").exists(),
         certificates: files.filter_map(|(purpose, path)| certificate(purpose, &path)).collect(),
     }
 }
 
 fn certificate(purpose: Purpose, path: &Path) -> Option<Certificate> {
-    let summary = first_certificate(&apelora_text::read_file(path, SIZE_MAX).ok()?)?;
+    let summary = first_certificate(fs::read(Some(path).filter(|path| path.is_file())?).ok()?)?;
     let [from, until] = [summary.not_before, summary.not_after].map(|at| Some(at?.unix_timestamp()));
     Some(Certificate { purpose, name: path.display().to_string(), from, until: until? })
 }

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use apelora_fencing::bmc_map::{BmcMap, SecretName};
+use apelora_sharing::restore::supersedes;
 use apelora_sharing::{Database, Host, HostKey, Items, Key, Role, Roster, Version, Wish, with_edits};
 use apelora_worker::bmc_map::edit;
 use base64::Engine as _;
@@ -27,7 +28,14 @@ pub(super) fn admitted(
     let Applicant { name, addresses, cluster, .. } = applicant;
     let (mut roster, database) = (version.roster(), database_of(version.items()));
     let urls: Vec<_> = roster.hosts.values().filter_map(|host| host.incus_url.as_ref()).collect();
-    if !cluster.is_empty() && !urls.is_empty() && cluster.iter().all(|(_, url)| !urls.contains(&url)) {
+    // A survivor whose Incus waits knows only the addresses from before the restore.
+    let is_survivor =
+        applicant.installation.as_ref().is_some_and(|own| supersedes(&version.installation, own));
+    if !is_survivor
+        && !cluster.is_empty()
+        && !urls.is_empty()
+        && cluster.iter().all(|(_, url)| !urls.contains(&url))
+    {
         return Err(format!("{name} is a member of another cluster than the hosts that have joined"));
     }
     if !root_login::is_account_of(&applicant.account, name) {
@@ -36,7 +44,7 @@ pub(super) fn admitted(
     let own_key = applicant.items.as_ref().and_then(|items| items.get(&Key::DatabaseKey));
     if own_key.is_some_and(|own| Some(own) != version.items().get(&Key::DatabaseKey)) {
         return Err(format!(
-            "{name} belongs to another replicated database; see 'Start again on a host' in three-servers.md"
+            "{name} belongs to another replicated database. If its installation is lost, or was a mistake, run `apelora host leave` on it first"
         ));
     }
     let address =
@@ -60,6 +68,12 @@ pub(super) fn admitted(
         Some(old) => forget_bmc(&mut items, old, installation),
         None => None,
     };
+    if let Some(text) = &applicant.lease_end {
+        let end = apelora_lease::Roster::parse(text).map_err(|problem| problem.to_string())?;
+        if network_lease::needs_end(network_lease::roster_of(version)?.as_ref(), &end)? {
+            items.insert(Key::NetworkLease, text.clone());
+        }
+    }
     Ok(items)
 }
 
@@ -133,7 +147,7 @@ fn renamed(version: &Version, old: &str, new: &str, installation: &Installation)
 }
 
 /// Returns `None` unless only `old` has an entry in the map. Its passwords keep their names.
-fn rename_bmc(items: &mut Items, old: &str, new: &str, installation: &Installation) -> Option<()> {
+pub(super) fn rename_bmc(items: &mut Items, old: &str, new: &str, installation: &Installation) -> Option<()> {
     let (key, text) = map_file(installation, items)?;
     let text = edit::with_entry_renamed(&apelora_text::decode(&text).ok()?, old, new)?;
     items.insert(key, BASE64_STANDARD.encode(text)).map(drop)

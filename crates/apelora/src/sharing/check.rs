@@ -36,21 +36,7 @@ pub(crate) fn check(files: &Files, before: &Items, after: &Items) -> Result<(), 
             "the hosts would no longer share their database; see 'Move to another database' in databases.md",
         ));
     }
-    let changed = |setting| {
-        let key = file_key(installation, &settings, setting).filter(|key| edits.contains_key(key))?;
-        Some((content(after, &key)?, key))
-    };
-    let invalid =
-        |key: &Key, problem: &dyn std::fmt::Display| CommandError::usage(format_args!("{key}: {problem}"));
-    if let Some((map, key)) = changed("bmc_map") {
-        BmcMap::parse(&map, &[]).map_err(|problem| invalid(&key, &problem))?;
-    }
-    if let Some((users, key)) = changed("http_basic_user_file") {
-        let text = apelora_text::decode(&users).map_err(|problem| invalid(&key, &problem))?;
-        if user_file::parse(&text).map_err(|problem| invalid(&key, &problem))?.is_empty() {
-            return Err(invalid(&key, &"it has no account"));
-        }
-    }
+    check_files(installation, &settings, before, after)?;
     let has_others = before.keys().filter(|key| matches!(key, Key::Host(_))).count() > 1;
     let (lacked, lacks) = (missing_passwords(installation, before), missing_passwords(installation, after));
     // A site whose map lacks a password already may give new ones to the worker in another way.
@@ -82,6 +68,34 @@ pub(crate) fn check(files: &Files, before: &Items, after: &Items) -> Result<(), 
     if edits.keys().any(needs_loading) { check_settings(files, &settings, after) } else { Ok(()) }
 }
 
+fn invalid(key: &Key, problem: &dyn std::fmt::Display) -> CommandError {
+    CommandError::usage(format_args!("{key}: {problem}"))
+}
+
+/// Checks the BMC map and the accounts, unless they are as `before`.
+pub(crate) fn check_files(
+    installation: &Installation,
+    settings: &Settings,
+    before: &Items,
+    after: &Items,
+) -> Result<(), CommandError> {
+    let changed = |setting| {
+        let key =
+            file_key(installation, settings, setting).filter(|key| before.get(key) != after.get(key))?;
+        Some((content(after, &key)?, key))
+    };
+    if let Some((map, key)) = changed("bmc_map") {
+        BmcMap::parse(&map, &[]).map_err(|problem| invalid(&key, &problem))?;
+    }
+    if let Some((users, key)) = changed("http_basic_user_file") {
+        let text = apelora_text::decode(&users).map_err(|problem| invalid(&key, &problem))?;
+        if user_file::parse(&text).map_err(|problem| invalid(&key, &problem))?.is_empty() {
+            return Err(invalid(&key, &"it has no account"));
+        }
+    }
+    Ok(())
+}
+
 fn has_password(items: &Items, name: &str) -> bool {
     [Key::Password, Key::WorkerVariable].iter().any(|key| items.contains_key(&key(name.to_owned())))
 }
@@ -111,6 +125,7 @@ fn is_allowed(key: &Key, items: &Items, settings: &Settings) -> bool {
             Path::new(name).components().all(|part| matches!(part, Component::Normal(_)))
                 && !NAMES.contains(&name.as_str())
                 && name != network_lease::FILE
+                && name != super::install::HEAD_FILE
         }
         Key::Password(name) => SecretName::new(name).is_some() || !items.contains_key(key),
         _ => !is_in_files(key) || settings.items().get(key) == items.get(key),

@@ -22,10 +22,10 @@ use crate::system;
 const SCRATCH_LIFETIME: Duration = Duration::from_secs(86_400);
 
 /// A folder for root alone, which is deleted with this value.
-pub(super) struct Scratch(PathBuf);
+pub(crate) struct Scratch(PathBuf);
 
 impl Scratch {
-    pub(super) fn new(files: &Files) -> Result<Self, CommandError> {
+    pub(crate) fn new(files: &Files) -> Result<Self, CommandError> {
         let all = State(files).path("drafts");
         for old in fs::read_dir(&all).into_iter().flatten().flatten() {
             let age =
@@ -39,7 +39,7 @@ impl Scratch {
         Ok(Self(folder))
     }
 
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
 }

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::time::{Duration, Instant};
 
+use apelora_sharing::restore::supersedes;
 use apelora_sharing::{Gate, Reading};
 use apelora_store::Store;
 use tokio::sync::watch;
@@ -42,6 +43,7 @@ async fn read(installation: &Installation, store: &Store) -> Reading {
         {
             if shared.newest_supplied() > Some(own.number) { Reading::Behind } else { Reading::Unsupplied }
         }
+        Ok(Ok(Some(shared))) if supersedes(&shared.head.installation, &own.installation) => Reading::Behind,
         Ok(Ok(_)) => Reading::Current,
         _ => Reading::Unknown,
     }

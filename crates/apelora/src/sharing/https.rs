@@ -82,8 +82,8 @@ impl Source {
     }
 }
 
-pub(crate) fn first_certificate(text: &str) -> Option<CertificateSummary> {
-    Some(CertificateSummary::from_der(pem::certificates(text.as_bytes()).ok()?.first()?))
+pub(crate) fn first_certificate(file: impl AsRef<[u8]>) -> Option<CertificateSummary> {
+    Some(CertificateSummary::from_der(pem::certificates(file.as_ref()).ok()?.first()?))
 }
 
 /// Returns the new value of [`Key::Https`], if the user's files on this host have a valid certificate that ends later.
@@ -143,6 +143,12 @@ impl Https {
         names.extend([joined.name.clone(), system::host_name(), "localhost".to_owned()]);
         names.extend(self.names.iter().cloned());
         names.into_iter().filter(|name| name.is_ascii()).collect::<Vec<_>>().join(" ") + "\n"
+    }
+
+    /// Reads the [heading](Self::heading) of a server's file. A user's certificate has none.
+    pub(crate) fn issued_names(server_file: &str) -> Option<Vec<String>> {
+        let names: Vec<_> = server_file.lines().next()?.split(' ').map(str::to_owned).collect();
+        names.iter().any(|name| name == "localhost").then_some(names)
     }
 
     /// Returns the content of the server's file.

@@ -10,10 +10,10 @@ use apelora_sharing::{Edits, Items, Key, Role};
 use apelora_worker::bmc_map::edit;
 
 use super::check::settings_after;
-use super::state::{Joined, State};
+use super::state::{Joined, PROPOSAL, State};
 use super::{https, network_lease};
 use crate::command_error::CommandError;
-use crate::config::{Configuration, ServerOptions, WorkerOptions};
+use crate::config::{Configuration, Installation, ServerOptions, WorkerOptions};
 use crate::file_update::Staged;
 use crate::local::files::{Files, Readers, at, optional, settings_readers};
 use crate::local::programs::{self, SERVER, WORKER};
@@ -21,9 +21,13 @@ use crate::local::settings::{NAMES, Settings};
 use crate::local::snapshot::{Snapshot, content, file_key, mentions, passwords, passwords_path, path_of};
 
 /// The settings whose files the server or a client reads. All other files are for the worker alone.
-const OPEN_FILES: [&str; 4] = ["http_basic_user_file", "policy_file", "keystone_ca_file", "ca_file"];
+const OPEN_FILES: [&str; 6] =
+    ["tls_cert", "tls_key", "http_basic_user_file", "policy_file", "keystone_ca_file", "ca_file"];
 /// The settings whose files the worker reads only at its start.
 const READ_ONCE: [&str; 3] = ["incus_client_cert", "incus_client_key", "sanlock_hosts"];
+
+/// The file in `/etc/apelora` with the head of the version. It tells a restore what a copy of that folder holds.
+pub(crate) const HEAD_FILE: &str = "installation.json";
 
 /// What to install.
 pub(crate) struct Install<'a> {
@@ -63,6 +67,7 @@ impl Install<'_> {
         }
         let last = state.stage_joined(self.joined)?;
         let roster = network_lease::stage(files, self.joined)?;
+        staged.extend(stage_head(files, self.joined)?);
         match old.filter(|_| self.joined.role() == Some(Role::Worker)) {
             Some(old) => state.keep_earlier(&old, new)?,
             None => state.drop_earlier(0)?,
@@ -106,16 +111,8 @@ impl Install<'_> {
         for key in keys {
             let Key::File(name) = key else { continue };
             let (path, is_override) = (installation.file(name), name.contains("policy.d/"));
-            let is_open = OPEN_FILES
-                .iter()
-                .any(|setting| file_key(installation, settings, setting).as_ref() == Some(key));
-            let is_in_url = mentions(&settings.database_url(), &path.to_string_lossy());
             match content(items, key) {
-                Some(content) => writes.push((
-                    path,
-                    content,
-                    if is_open || is_override || is_in_url { Readers::Services } else { Readers::Worker },
-                )),
+                Some(content) => writes.push((path, content, readers_of_file(installation, settings, name))),
                 None if is_override || !has_worker => removals.push(path),
                 // No setting names it any more.
                 None => {}
@@ -188,6 +185,29 @@ impl Install<'_> {
     }
 }
 
+/// Says who must be able to read a file in `/etc/apelora` that the settings or the map name.
+pub(crate) fn readers_of_file(installation: &Installation, settings: &Settings, name: &str) -> Readers {
+    let path = installation.file(name);
+    let is_open =
+        OPEN_FILES.iter().any(|setting| path_of(installation, settings, setting).as_ref() == Some(&path));
+    let is_in_url = mentions(&settings.database_url(), &path.to_string_lossy());
+    if is_open || is_in_url || name.contains("policy.d/") { Readers::Services } else { Readers::Worker }
+}
+
+/// Prepares [`HEAD_FILE`], unless it is as it should be. The caller holds [`State::lock`].
+fn stage_head(files: &Files, joined: &Joined) -> Result<Option<Staged>, CommandError> {
+    let (path, text) =
+        (files.installation.file(HEAD_FILE), format!("{:#}\n", serde_json::json!(joined.version.head())));
+    let is_current = fs::read_to_string(&path).is_ok_and(|old| old == text);
+    (!is_current).then(|| files.stage(&path, text.as_bytes(), Readers::Services)).transpose()
+}
+
+/// Writes [`HEAD_FILE`] for a version that an older program has installed.
+pub(super) fn renew_head(files: &Files) -> Result<(), CommandError> {
+    let _lock = State(files).lock()?;
+    Ok(stage_head(files, &State(files).required()?)?.map_or(Ok(()), Staged::commit)?)
+}
+
 /// Returns a name for the copy of a file that is about to be replaced.
 pub(crate) fn free_copy_name(original: &Path) -> Option<PathBuf> {
     let name = original.file_name()?.to_string_lossy();
@@ -203,6 +223,18 @@ pub(crate) fn is_kept_copy(name: &str) -> bool {
         |text: &str| !text.starts_with(['0', '+']) && text.parse::<u16>().is_ok_and(|count| count < 1_000);
     name.rsplit_once(".before-")
         .is_some_and(|(_, end)| end == "join" || is_count(end.trim_start_matches("join-")))
+}
+
+/// Deletes the copies of secrets that are no part of a version, on a host that loses its worker.
+pub(crate) fn drop_copies(files: &Files) -> Result<(), CommandError> {
+    for path in files.read_all()?.into_keys() {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        if is_kept_copy(&name) || name == HOST_ACCOUNTS || path == files.installation.file("join.json") {
+            fs::remove_file(&path).map_err(at(&path))?;
+        }
+    }
+    State(files).drop_proposals(u64::MAX);
+    State(files).drop_unfinished(PROPOSAL)
 }
 
 /// Files with their contents and readers.

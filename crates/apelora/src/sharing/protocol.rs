@@ -103,6 +103,12 @@ pub(crate) struct Applicant {
     pub(crate) mariadb: Option<Series>,
     /// Its Unix time.
     pub(crate) time: Duration,
+    /// If it has a roster of the network lease from another installation: a newer one that is off.
+    #[serde(default)]
+    pub(crate) lease_end: Option<String>,
+    /// The installation whose configuration it has.
+    #[serde(default)]
+    pub(crate) installation: Option<String>,
 }
 
 /// What a join would mean.

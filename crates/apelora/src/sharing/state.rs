@@ -23,6 +23,8 @@ const INSTALLED: &str = "installed.json";
 const INVITATIONS: &str = "invitations.json";
 pub(super) const PROPOSAL: &str = "proposal-";
 const USED_TOKEN: &str = "used-token.json";
+const LEFT: &str = "left.json";
+const RESTORED: &str = "restored.json";
 const UNDO: &str = "undo.json";
 const UNFINISHED_ROLE: &str = "unfinished-role.json";
 
@@ -161,12 +163,58 @@ impl State<'_> {
 
     /// Like [`Self::joined`], for a command that cannot do without.
     pub(crate) fn required(&self) -> Result<Joined, CommandError> {
+        self.refuse_if_left()?;
         self.joined()?.ok_or_else(|| {
             CommandError::escaped(
                 "this host shares no configuration. If no host does, begin with `apelora config share`. Otherwise run the \
                  command on a host that has joined",
             )
         })
+    }
+
+    /// Whether `host leave` was run, or a restore has begun. The host's files then belong to no running installation.
+    pub(crate) fn has_left(&self) -> bool {
+        self.path(LEFT).exists()
+    }
+
+    pub(crate) fn refuse_if_left(&self) -> Result<(), CommandError> {
+        match self.has_left() {
+            true => Err(CommandError::escaped(
+                "this host has left its installation, or its restore is not finished. Run `apelora setup --join TOKEN`, or \
+                 `apelora setup --restore` as restore.md says",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Also deletes this host's key. Otherwise a host of the old installation would believe what this one later says.
+    pub(crate) fn leave(&self) -> Result<(), CommandError> {
+        self.write(LEFT, &())?;
+        [IDENTITY, INVITATIONS, USED_TOKEN, UNDO, RESTORED]
+            .into_iter()
+            .try_for_each(|name| self.remove(name))?;
+        self.drop_proposals(u64::MAX);
+        self.set_finisher(None)
+    }
+
+    /// Notes that the host's files are those of an installation again.
+    pub(crate) fn arrive(&self) -> Result<(), CommandError> {
+        self.remove(LEFT)
+    }
+
+    /// Whether this host's installation was restored here from these files.
+    pub(crate) fn was_restored_from(&self, sources: &[PathBuf]) -> bool {
+        !self.has_left()
+            && read::<Vec<PathBuf>>(&self.path(RESTORED)).ok().flatten().as_deref() == Some(sources)
+    }
+
+    pub(crate) fn set_restored_from(&self, sources: &[PathBuf]) -> Result<(), CommandError> {
+        self.write(RESTORED, &sources)
+    }
+
+    pub(crate) fn remove(&self, name: &str) -> Result<(), CommandError> {
+        let path = self.path(name);
+        optional(fs::remove_file(&path)).map(drop).map_err(at(&path))
     }
 
     /// Reads the version and the files of the same moment.
@@ -270,10 +318,9 @@ impl State<'_> {
     }
 
     pub(crate) fn set_finisher(&self, finisher: Option<Finisher>) -> Result<(), CommandError> {
-        let path = self.path(UNFINISHED_ROLE);
         match finisher {
             Some(finisher) => self.write(UNFINISHED_ROLE, &finisher),
-            None => optional(fs::remove_file(&path)).map(drop).map_err(at(&path)),
+            None => self.remove(UNFINISHED_ROLE),
         }
     }
 

@@ -5,9 +5,10 @@ use std::path::PathBuf;
 
 use apelora_sharing::{Items, Key, Version, edits_between};
 
-use super::changes::renew_incus_url;
+use super::changes::{rename_bmc, renew_incus_url};
 use super::state::{State, is_in_files, read};
 use crate::command_error::CommandError;
+use crate::config::Installation;
 use crate::local::files::{at, optional};
 use crate::local::settings::{DATABASE_URL, variable_name};
 
@@ -26,13 +27,18 @@ fn is_undone(key: &Key) -> bool {
 }
 
 /// Returns the parts of `current` after a return to `earlier`.
-pub(super) fn returned(current: &Version, earlier: &Version) -> Items {
+pub(super) fn returned(current: &Version, earlier: &Version, installation: &Installation) -> Items {
     let stay = current.items().iter().filter(|(key, _)| !is_undone(key));
     let back = earlier.items().iter().filter(|(key, _)| is_undone(key));
     let mut items = stay.chain(back).map(|(key, value)| (key.clone(), value.clone())).collect();
     let (before, now) = (earlier.roster(), current.roster());
     if before.hosts.keys().ne(now.hosts.keys()) {
         renew_incus_url(&mut items, &before, &now);
+    }
+    for (old, host) in &before.hosts {
+        if let Some((new, _)) = now.find(host.key).filter(|_| !now.hosts.contains_key(old)) {
+            rename_bmc(&mut items, old, new, installation);
+        }
     }
     items
 }
@@ -109,7 +115,8 @@ mod tests {
         let third = after(&second, &[("password/A", None), ("setting/log", Some("'warn'"))]);
         let fourth = after(&third, &[("network-lease", Some("newer"))]);
         assert_eq!(number_before(&fourth), Some(2));
-        let edits = edits_between(fourth.items(), &returned(&fourth, &first));
+        let edits =
+            edits_between(fourth.items(), &returned(&fourth, &first, &Installation::new(&Vec::new())));
         assert_eq!(
             edits,
             [(Key::Setting("log".into()), None), (Key::Password("A".into()), Some("old".into()))].into()

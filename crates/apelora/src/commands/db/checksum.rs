@@ -34,7 +34,7 @@ pub(super) fn write(content: &Path, backup: &Path) -> io::Result<()> {
 }
 
 /// Fails if `backup` has a checksum, and differs from it.
-pub(crate) fn verify(backup: &Path) -> Result<(), CommandError> {
+pub(super) fn verify(backup: &Path) -> Result<(), CommandError> {
     let path = path_for(backup);
     let line = match apelora_text::read_file(&path, 4 << 10) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

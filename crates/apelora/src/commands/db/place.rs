@@ -4,11 +4,12 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use apelora_store::{DatabaseUrl, Engine};
+use apelora_store::{DatabaseUrl, Engine, Store, StoreConfig};
 
 use crate::account::Account;
 use crate::cli::DbArgs;
 use crate::command_error::CommandError;
+use crate::commands::server::close_store;
 use crate::config::{DatabaseOptions, EnvVars, Installation, Loaded};
 use crate::local::programs::{self, GALERA};
 use crate::local::snapshot::GALERA_CONFIG;
@@ -138,4 +139,23 @@ impl Drop for Unfinished {
     fn drop(&mut self) {
         self.delete();
     }
+}
+
+/// Runs `job` on a thread that is the user `account`, because a database may know its clients by that.
+pub(in crate::commands) fn with_store<T: Send>(
+    account: Option<&Account>,
+    url: DatabaseUrl,
+    job: impl AsyncFnOnce(&Store) -> Result<T, CommandError> + Send,
+) -> Result<T, CommandError> {
+    let run = || {
+        account.map_or(Ok(()), Account::enter)?;
+        system::single_thread_runtime()?.block_on(async {
+            let store = Store::connect(&StoreConfig::new(url)).await?;
+            let result = job(&store).await;
+            close_store(&store).await;
+            result
+        })
+    };
+    std::thread::scope(|scope| scope.spawn(run).join())
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

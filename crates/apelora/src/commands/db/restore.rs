@@ -9,8 +9,8 @@ use apelora_fencing::Limits;
 use apelora_store::{AuditQuery, DatabaseUrl, Direction, Outline, Store, StoreConfig};
 use serde_json::{Value, json};
 
-use super::place::{Job, Place, at, dated, galera, replicated_url, saying};
-use super::taken_back::TakenBack;
+use super::place::{Job, Place, at, dated, galera, replicated_url, saying, with_store};
+use super::taken_back::{TakenBack, about_targets};
 use super::{BACKFILL_BATCH, restore_file};
 use crate::cli::DbRestoreArgs;
 use crate::command_error::CommandError;
@@ -29,9 +29,10 @@ pub(super) struct Recorded {
     enabled: Option<bool>,
     /// The time of the backup's last audit row.
     last_row_at: Option<String>,
-    restored: Outline,
-    /// The database that the backup replaces. It is empty if that cannot be read.
-    pub(super) replaced: Outline,
+    /// `None` if it cannot be read, which must not prevent the precautions.
+    restored: Option<Outline>,
+    /// The database that the backup replaces. `None` if that is gone, or cannot be read.
+    pub(super) replaced: Option<Outline>,
 }
 
 impl Recorded {
@@ -49,8 +50,14 @@ impl Recorded {
                     "The backup knows no `apelora enable` or `disable`, so each worker follows its setting dry_run.",
             }
         );
-        let taken_back = TakenBack::between(replaced, restored);
-        let lines = taken_back.sentences().map(|sentence| format!("\n{}", printable(&sentence)));
+        let taken_back =
+            replaced.as_ref().zip(restored.as_ref()).map(|(old, new)| TakenBack::between(old, new));
+        let targets = restored.iter().filter(|_| replaced.is_none()).map(about_targets);
+        let lines = taken_back
+            .iter()
+            .flat_map(TakenBack::sentences)
+            .chain(targets)
+            .map(|sentence| format!("\n{}", printable(&sentence)));
         let json = json!({
             "members": members, "no_power_off_minutes": minutes, "enabled": enabled, "last_row_at": last_row_at,
             "taken_back": taken_back,
@@ -89,8 +96,7 @@ fn restore_replicated(job: &Job, backup: &Path) -> Result<(Recorded, Option<Path
     let step = |verb, file: &Path| programs::output(galera(&[verb, &id]).arg(file), "");
     let url = replicated_url(&format!("apelora_loaded_{id}"))?;
     let ready = step("load", backup).and_then(|_| prepare(job, url, backup)).map_err(saying(UNCHANGED));
-    let ready =
-        ready.map(|recorded| Recorded { replaced: replicated_outline().unwrap_or_default(), ..recorded });
+    let ready = ready.map(|recorded| Recorded { replaced: replicated_outline().ok(), ..recorded });
     let dump = dated(&job.installation.backup_folder(), "before-restore-", ".sql.gz");
     let result =
         ready.and_then(|recorded| Ok((recorded, step("swap", &dump)?.lines().next().map(PathBuf::from))));
@@ -100,12 +106,7 @@ fn restore_replicated(job: &Job, backup: &Path) -> Result<(Recorded, Option<Path
 }
 
 fn replicated_outline() -> Result<Outline, CommandError> {
-    system::single_thread_runtime()?.block_on(async {
-        let store = Store::connect(&StoreConfig::new(replicated_url("apelora")?)).await?;
-        let outline = store.outline().await;
-        server::close_store(&store).await;
-        Ok(outline?)
-    })
+    with_store(None, replicated_url("apelora")?, async |store| Ok(store.outline().await?))
 }
 
 /// Makes the copy of `backup` at `url` fit for use.
@@ -158,9 +159,9 @@ async fn take_precautions(
     let last_row_at =
         store.audit(&newest).await?.pop().map(|row| apelora_maintenance::json::format_iso(row.at));
     let enabled = store.lease().await?.enabled;
-    let restored = store.outline().await?;
+    let restored = store.outline().await.ok();
     let members = store.record_restore(&system::stamp(&host(config))).await?;
-    Ok(Recorded { members, enabled, last_row_at, restored, replaced: Outline::default() })
+    Ok(Recorded { members, enabled, last_row_at, restored, replaced: None })
 }
 
 fn host(config: &DatabaseOptions) -> String {

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
-use apelora_store::{DatabaseFile, DatabaseUrl, FileError, Tables};
+use apelora_store::{DatabaseFile, DatabaseUrl, FileError, Outline, Tables};
 
 use super::checksum;
 use super::place::{Job, Unfinished, at, dated, folder_of, not_ours, saying, with_suffix};
@@ -19,14 +19,15 @@ pub(super) fn run(
     database: &Path,
 ) -> Result<(Recorded, Option<PathBuf>), CommandError> {
     let ready = || {
-        let parts = open_backup(backup, database)?;
+        refuse_database_itself(backup, database)?;
+        let parts = open_backup(backup)?;
         job.account.as_ref().map_or(Ok(()), crate::account::Account::enter)?;
         let folder = File::open(folder_of(database)).map_err(at(folder_of(database)))?;
         folder.try_lock().map_err(|_| at(database)("another restore is running"))?;
         let old = lock(job, database)?;
         let new = Unfinished(with_suffix(database, ".restoring"));
         let mut recorded = load(job, parts, backup, &new)?;
-        recorded.replaced = old.as_ref().and_then(|old| old.outline().ok()).unwrap_or_default();
+        recorded.replaced = old.as_ref().and_then(|old| old.outline().ok());
         copy_access(job, database, &new.0).map_err(at(&new.0))?;
         Ok((folder, old, new, recorded))
     };
@@ -42,16 +43,27 @@ pub(super) fn run(
     Ok((recorded, kept.exists().then_some(kept)))
 }
 
-/// Opens a backup, and the write-ahead log that a plain copy may have. Each comes with the suffix of its name.
-fn open_backup(backup: &Path, database: &Path) -> Result<Vec<(&'static str, File)>, CommandError> {
-    let file = apelora_text::open_regular(backup).map_err(at(backup))?;
-    let found = file.metadata().map_err(at(backup))?;
+fn refuse_database_itself(backup: &Path, database: &Path) -> Result<(), CommandError> {
+    let found = backup.metadata().map_err(at(backup))?;
     if database.metadata().is_ok_and(|other| (other.dev(), other.ino()) == (found.dev(), found.ino())) {
         return Err(at(backup)(
             "this is the database itself; if you have put it there, run `apelora db restored`",
         ));
     }
-    if found.len() == 0 {
+    Ok(())
+}
+
+/// Checks a backup in a copy at `scratch`, because SQLite writes beside a file that it reads. Returns its outline.
+pub(in crate::commands) fn outline_of(backup: &Path, scratch: PathBuf) -> Result<Outline, CommandError> {
+    let copy = Unfinished(scratch);
+    checked_copy(open_backup(backup)?, backup, &copy)?;
+    DatabaseFile::open(&copy.0).and_then(|copy| copy.outline()).map_err(at(backup))
+}
+
+/// Opens a backup, and the write-ahead log that a plain copy may have. Each comes with the suffix of its name.
+fn open_backup(backup: &Path) -> Result<Vec<(&'static str, File)>, CommandError> {
+    let file = apelora_text::open_regular(backup).map_err(at(backup))?;
+    if file.metadata().map_err(at(backup))?.len() == 0 {
         return Err(at(backup)("it is empty; restore another backup"));
     }
     let mut start = [0; 2];
@@ -93,6 +105,13 @@ fn load(
     backup: &Path,
     new: &Unfinished,
 ) -> Result<Recorded, CommandError> {
+    checked_copy(parts, backup, new)?;
+    let recorded = prepare(job, DatabaseUrl::parse(&format!("sqlite://{}", new.0.display()))?, backup)?;
+    DatabaseFile::open(&new.0).and_then(|copy| copy.absorb_log()).map_err(at(&new.0))?;
+    Ok(recorded)
+}
+
+fn checked_copy(parts: Vec<(&str, File)>, backup: &Path, new: &Unfinished) -> Result<(), CommandError> {
     new.delete();
     for (suffix, mut part) in parts {
         let path = with_suffix(&new.0, suffix);
@@ -108,9 +127,7 @@ fn load(
         }
         Tables::Unknown => return Err(at(backup)("it has no tables of Apelora; restore another backup")),
     }
-    let recorded = prepare(job, DatabaseUrl::parse(&format!("sqlite://{}", new.0.display()))?, backup)?;
-    DatabaseFile::open(&new.0).and_then(|copy| copy.absorb_log()).map_err(at(&new.0))?;
-    Ok(recorded)
+    Ok(())
 }
 
 /// Gives the new file the owner and mode of the old one. The installed worker writes through the file's group.

@@ -45,3 +45,11 @@ impl<'a> TakenBack<'a> {
         })
     }
 }
+
+/// Names the targets of a restored database, if there is none to compare it with.
+pub(in crate::commands) fn about_targets(restored: &Outline) -> String {
+    match Vec::from_iter(restored.targets.iter().map(|(name, _)| name.as_str())) {
+        names if names.is_empty() => "Messages have no target.".to_owned(),
+        names => format!("Messages go to these targets: {}.", names.join(", ")),
+    }
+}

@@ -7,6 +7,7 @@ pub(super) mod advice;
 mod change;
 mod layout;
 mod networks;
+pub(super) mod orphaned;
 pub(super) mod release;
 mod show;
 
@@ -51,9 +52,12 @@ pub(super) fn run(command: NetworkLeaseCommand, environment: &EnvVars) -> Result
 
 /// Asks all agents for their reports. It orders nothing.
 fn ask(roster: &Roster) -> Result<Round, CommandError> {
-    let round = single_thread_runtime()?.block_on(async {
-        apelora_worker::network_lease::ask(roster, &Orders::default(), ANSWER_TIME).await
-    });
+    order(roster, &Orders::default())
+}
+
+fn order(roster: &Roster, orders: &Orders) -> Result<Round, CommandError> {
+    let round = single_thread_runtime()?
+        .block_on(async { apelora_worker::network_lease::ask(roster, orders, ANSWER_TIME).await });
     round.map_err(|error| CommandError::escaped(format_args!("the members cannot be asked: {error}")))
 }
 

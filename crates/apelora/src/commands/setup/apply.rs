@@ -10,6 +10,7 @@ use std::time::Duration;
 use apelora_server::Role;
 use apelora_server::user_file::{self, PasswordHash};
 
+use apelora_sharing::Items;
 use apelora_worker::enrolment::Token;
 use serde::Deserialize;
 
@@ -19,6 +20,7 @@ use super::join_file::JoinFile;
 use super::step::{MARIADB_PACKAGES, Step, list};
 use super::{plan, say, sharing};
 use crate::command_error::CommandError;
+use crate::commands::network_lease::orphaned;
 use crate::config::{EnvVars, SavedAccount, SavedLogin};
 use crate::file_update::update_file;
 use crate::local::files::{Files, Readers, at, optional};
@@ -27,7 +29,7 @@ use crate::local::programs::{self, GALERA, MARIADB, SERVER, WORKER, command, run
 use crate::local::settings::{DATABASE_URL, NAMES, is_sqlite};
 use crate::sharing::state::State;
 
-const GALERA_PORT: u16 = 4567;
+pub(super) const GALERA_PORT: u16 = 4567;
 
 /// What the steps need besides their own values.
 pub(super) struct Work<'a> {
@@ -45,6 +47,10 @@ pub(super) struct Work<'a> {
 struct Schema {
     usable: bool,
     found: u32,
+}
+
+pub(super) fn answers(host: Ipv4Addr, port: u16) -> bool {
+    TcpStream::connect_timeout(&(host, port).into(), Duration::from_secs(3)).is_ok()
 }
 
 /// Refuses steps that this host's network would let fail half-way, or wait for ever.
@@ -70,10 +76,7 @@ pub(super) fn check_network(steps: &[Step]) -> Result<(), CommandError> {
                 list(hosts)
             )));
         }
-        let answers = |host: &Ipv4Addr| {
-            TcpStream::connect_timeout(&(*host, GALERA_PORT).into(), Duration::from_secs(3)).is_ok()
-        };
-        match (is_first, others.iter().find(|host| answers(host))) {
+        match (is_first, others.iter().find(|host| answers(**host, GALERA_PORT))) {
             (true, Some(other)) => {
                 return Err(CommandError::escaped(format_args!(
                     "{other} has a replicated database already; get a token with `apelora host add` there, and run \
@@ -126,7 +129,8 @@ impl Work<'_> {
             }
             Step::CreateGalera(hosts) => {
                 files.change_settings(|settings| settings.set_variable(DATABASE_URL, None))?;
-                run(command(&[GALERA, "init"]).args(hosts.iter().map(ToString::to_string)), "")
+                let replace = State(files).has_left().then_some("--replace");
+                run(command(&[GALERA, "init"]).args(replace).args(hosts.iter().map(ToString::to_string)), "")
             }
             Step::JoinGalera(_) => {
                 run(&mut command(&[GALERA, "join"]), "").map_err(|error| name_ports(&error))
@@ -143,10 +147,12 @@ impl Work<'_> {
             Step::AddRootAccount(name) => sharing::add_root_account(files, name),
             Step::LogOut(_) => SavedLogin::path(self.environment)
                 .map_or(Ok(()), |path| fs::remove_file(&path).map_err(at(&path))),
-            Step::BeginSharing => self.sharing.begin(files, self.connection),
+            Step::BeginSharing => self.sharing.begin(files, self.connection, None, Items::new()).map(drop),
             Step::JoinHosts(_) => self.sharing.join(files),
             Step::JoinSharedGalera(_) => sharing::join_galera(files).map_err(|error| name_ports(&error)),
             Step::StartAgent => sharing::start_agent(files),
+            Step::ReleaseLease(roster) => orphaned::release(roster),
+            Step::Restore(step) => step.apply(self),
             Step::Publish => self.sharing.publish(files),
         }
     }
@@ -157,7 +163,7 @@ impl Work<'_> {
         self.files.write(&self.files.installation.file(UNFINISHED), &json, Readers::Nobody)
     }
 
-    fn host(&self) -> Result<Host, CommandError> {
+    pub(super) fn host(&self) -> Result<Host, CommandError> {
         Host::read(self.files, Services::default(), self.environment)
     }
 

@@ -12,7 +12,7 @@ use super::incus::{Cluster, Connection};
 use super::join_file::JoinFile;
 use super::join_token::{self, Joining};
 use super::step::{Plan, Step};
-use super::{plan, questions, say, sharing, systems};
+use super::{plan, questions, restore, say, sharing, systems};
 use crate::cli::SetupArgs;
 use crate::command_error::CommandError;
 use crate::commands::host::has_bmc;
@@ -50,7 +50,7 @@ pub(super) fn execute(
     }
     let has = |wanted: fn(&Step) -> bool| plan.steps.iter().any(wanted);
     let restarts = has(|step| matches!(step, Step::StartServices));
-    let begins_sharing = has(|step| matches!(step, Step::BeginSharing));
+    let begins_sharing = has(|step| matches!(step, Step::BeginSharing | Step::Restore(_)));
     let next = next_steps(args, host, plan);
     if !plan.steps.is_empty() {
         super::confirm(args.yes)?;
@@ -70,8 +70,9 @@ pub(super) fn execute(
         }
         carry_out(&mut work, &plan.steps)?;
     }
-    let has_begun =
-        begins_sharing || host.unfinished.as_ref().is_some_and(|unfinished| unfinished.begins_sharing);
+    let has_begun = begins_sharing
+        || args.restore.is_some()
+        || host.unfinished.as_ref().is_some_and(|unfinished| unfinished.begins_sharing);
     let invitations = if has_begun { invite_others(files, cluster) } else { Vec::new() };
     show_verdict(restarts, args.join.is_some())?;
     if !invitations.is_empty() {
@@ -161,6 +162,9 @@ fn show_verdict(has_restarted: bool, has_joined: bool) -> Result<(), CommandErro
 }
 
 fn next_steps(args: &SetupArgs, host: &Host, plan: &Plan) -> Option<String> {
+    if args.restore.is_some() {
+        return Some(restore::NEXT_STEPS.to_owned());
+    }
     let join_file = JoinFile::path(&host.installation).canonicalize().ok();
     let copy = args.join.as_ref().filter(|copy| copy.is_file() && copy.canonicalize().ok() != join_file);
     if let Some(copy) = copy.filter(|copy| matches!(join_token::token_in(copy), Ok(None))) {

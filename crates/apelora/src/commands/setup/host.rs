@@ -37,6 +37,7 @@ pub(super) struct Unfinished {
 }
 
 /// The state of this host.
+#[derive(Clone)]
 pub(super) struct Host {
     pub(super) installation: Installation,
     pub(super) name: String,

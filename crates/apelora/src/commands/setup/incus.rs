@@ -1,5 +1,7 @@
 //! Looks at the cluster of Incus or LXD, and connects the worker to it.
 
+pub(super) mod trust;
+
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs as _};
 use std::path::PathBuf;
 
@@ -53,6 +55,7 @@ pub(super) struct Server {
 }
 
 /// How this host reaches Incus.
+#[derive(Clone)]
 pub(super) struct Connection {
     /// The program of this host's daemon, as far as its folder shows that.
     pub(super) product: Product,
@@ -243,16 +246,19 @@ impl Connection {
 
     /// Makes what is missing of certificate, trust and pin, and stores the settings once they work.
     pub(super) fn connect(&self, files: &Files, token: Option<&Token>) -> Result<Cluster, CommandError> {
-        let IncusConfig { client_cert, client_key, server_cert, .. } = self.https.clone();
-        if let (Some(certificate), Some(key)) = (&client_cert, &client_key)
+        if let (Some(certificate), Some(key)) = (&self.https.client_cert, &self.https.client_key)
             && !(certificate.exists() && key.exists())
         {
             self.pki_refusal().map_or(Ok(()), Err)?;
-            let (certificate_pem, key_pem) =
-                new_identity().map_err(|error| CommandError::from_error(&error))?;
-            files.write(key, key_pem.as_bytes(), Readers::Worker)?;
-            files.write(certificate, certificate_pem.as_bytes(), Readers::Worker)?;
+            trust::Identity { certificate: certificate.clone(), key: key.clone() }
+                .make(files, Readers::Worker)?;
         }
+        let (view, urls) = self.enrol(files, token)?;
+        self.store(files, &urls).map(|()| Cluster::new(&view, self.socket.is_some()))
+    }
+
+    /// Has the certificate trusted, and pins that of the cluster. Also returns the URLs that work.
+    fn enrol(&self, files: &Files, token: Option<&Token>) -> Result<(View, Vec<String>), CommandError> {
         let mut door = self.https.clone();
         if let Some(socket) = &self.socket {
             door.urls.clone_from(&socket.urls);
@@ -260,8 +266,9 @@ impl Connection {
         if self.socket.is_some() || token.is_some() {
             door.server_cert = None;
         }
+        let name = enrolment::certificate_name(trust::restored_at(&files.installation));
         let enrolled =
-            single_thread_runtime()?.block_on(enrolment::enrol(&door, token)).map_err(|causes| {
+            single_thread_runtime()?.block_on(enrolment::enrol(&door, &name, token)).map_err(|causes| {
                 let remedy = token
                     .map(|_| ". A token works only once. --incus-url names other addresses of the members");
                 CommandError::escaped(format_args!(
@@ -269,10 +276,14 @@ impl Connection {
                     remedy.unwrap_or_default()
                 ))
             })?;
-        if let Some(pin) = &server_cert {
+        if let Some(pin) = &self.https.server_cert {
             files.write(pin, enrolled.certificate.as_bytes(), Readers::Worker)?;
         }
-        let urls = self.working_urls(&enrolled.view)?;
+        self.working_urls(&enrolled.view).map(|urls| (enrolled.view, urls))
+    }
+
+    fn store(&self, files: &Files, urls: &[String]) -> Result<(), CommandError> {
+        let IncusConfig { client_cert, client_key, server_cert, .. } = self.https.clone();
         files.change_settings(|settings| {
             let text =
                 |path: Option<PathBuf>| path.map_or(json!("system"), |path| json!(path.to_string_lossy()));
@@ -283,8 +294,7 @@ impl Connection {
             if urls.len() > 1 {
                 settings.unset("incus_single_view");
             }
-        })?;
-        Ok(Cluster::new(&enrolled.view, self.socket.is_some()))
+        })
     }
 
     /// Returns the known URLs if they work, or else those of the members.

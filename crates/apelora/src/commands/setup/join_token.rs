@@ -4,21 +4,25 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use apelora_http::ClientIdentity;
-use apelora_sharing::{Items, Role, TOKEN_PREFIX, Token, Version, edits_between};
+use apelora_lease::Phase;
+use apelora_sharing::{Items, Key, Role, TOKEN_PREFIX, Token, Version, edits_between};
 use serde::de::DeserializeOwned;
 
 use super::host::Host;
 use super::incus::Connection;
 use super::sharing::{agent_runs, log_out, plan_role};
 use super::step::{Plan, Step, list};
+use super::survivor::Past;
 use crate::cli::SetupArgs;
 use crate::command_error::CommandError;
+use crate::commands::network_lease::orphaned;
 use crate::local::files::Files;
 use crate::local::programs::{self, AGENT, systemctl};
-use crate::local::snapshot::Snapshot;
+use crate::local::snapshot::{Snapshot, path_of};
 use crate::local::{mariadb, network};
 use crate::output::print_message;
-use crate::sharing::install::Install;
+use crate::sharing::https::SERVER_FILE;
+use crate::sharing::install::{Install, drop_copies};
 use crate::sharing::link::{LONG, Link};
 use crate::sharing::protocol::{Applicant, Offer, PORT, Refusal, Request};
 use crate::sharing::root_login;
@@ -29,6 +33,7 @@ use crate::system;
 pub(super) struct Joining {
     token: Token,
     applicant: Applicant,
+    past: Past,
 }
 
 /// Returns the token that the value of `--join` is, or that the file of this name holds.
@@ -62,7 +67,9 @@ impl Joining {
         host: &Host,
         connection: &Connection,
     ) -> Result<(Self, Plan), CommandError> {
-        let (name, cluster) = connection.own_name(&host.settings)?;
+        let (name, mut cluster) = connection.own_name(&host.settings)?;
+        let past = Past::read(files)?;
+        past.check_lease(&name, &mut cluster)?;
         let is_configured =
             ["bmc_map", "http_basic_user_file"].iter().any(|name| host.settings.get(name).is_some());
         let addresses = match args.address {
@@ -79,8 +86,10 @@ impl Joining {
             mariadb: mariadb::installed_or_offered(),
             time: system::unix_time(),
             name,
+            lease_end: None,
+            installation: past.installed.as_ref().map(|own| own.installation.clone()),
         };
-        let (joining, pem) = (Self { token, applicant }, new_identity()?);
+        let (mut joining, pem) = (Self { token, applicant, past }, new_identity()?);
         let identity = match State(files).has_identity() {
             true => State(files).identity()?,
             false => {
@@ -88,14 +97,7 @@ impl Joining {
             }
         };
         let offer: Offer = joining.ask(identity, joining.applicant.clone(), true)?;
-        if State(files)
-            .joined_if_whole()?
-            .is_some_and(|own| !own.is_alone() && own.version.installation != offer.installation)
-        {
-            return Err(CommandError::escaped(
-                "this host shares the configuration of another installation; run `apelora host remove` for it there first",
-            ));
-        }
+        joining.past.check(&offer, args.discard_differences || args.dry_run)?;
         let missing: Vec<_> = offer.files_left_out.iter().filter(|path| !path.exists()).collect();
         if !missing.is_empty() {
             return Err(CommandError::escaped(format_args!(
@@ -104,12 +106,16 @@ impl Joining {
             )));
         }
         let mut plan = Plan::default();
+        if let Some(roster) = joining.past.foreign_roster(&offer).cloned() {
+            joining.applicant.lease_end = Some(orphaned::successor(&roster)?);
+            plan.steps.extend((roster.phase != Phase::Off).then_some(Step::ReleaseLease(roster)));
+        }
         if !offer.differences.is_empty() {
             let differences = format!(
                 "This host's configuration differs. The shared one {}.",
                 offer.differences.join("; ")
             );
-            if !args.discard_differences && !args.dry_run {
+            if !args.discard_differences && !joining.past.is_over(&offer) && !args.dry_run {
                 return Err(CommandError::escaped(format_args!(
                     "nothing was changed. {differences} Make each change that should count on a host that has joined, and \
                      repeat this command. With --discard-differences, this host's files are replaced, and kept as copies"
@@ -155,7 +161,7 @@ impl Joining {
 
     pub(super) fn join(&self, files: &Files) -> Result<(), CommandError> {
         let (state, name) = (State(files), self.applicant.name.clone());
-        let is_renamed = state.joined_if_whole()?.is_some_and(|own| own.name != name);
+        let is_renamed = self.past.joined.as_ref().is_some_and(|own| own.name != name);
         if is_renamed && agent_runs() {
             // An agent from before an upgrade would take the new name for its removal.
             programs::restart(AGENT)?;
@@ -176,13 +182,23 @@ impl Joining {
                 }
             })?;
         }
+        let local = Snapshot::read(files)?;
+        let (own, is_demoted) = (local.items()?, self.past.is_demoted_to(joined.role()));
+        if is_demoted {
+            drop_copies(files)?;
+        }
         // The package's own files are not worth a copy.
-        let own = Snapshot::read(files)?.items()?;
-        let expected = if self.applicant.items.is_some() { &Items::new() } else { &own };
-        let edits = edits_between(&own, joined.version.items());
+        let expected = if self.applicant.items.is_some() && !is_demoted { &Items::new() } else { &own };
+        let mut edits = edits_between(&own, joined.version.items());
+        if path_of(&files.installation, &local.settings, "tls_cert")
+            == Some(files.installation.file(SERVER_FILE))
+        {
+            edits.entry(Key::Https).or_default();
+        }
         for copy in (Install { joined: &joined, edits: &edits, expected, restarts: false }).run(files)? {
             print_message(&format!("The old file is kept as {}.", copy.display()));
         }
+        state.arrive()?;
         state.set_used(&self.token)
     }
 }

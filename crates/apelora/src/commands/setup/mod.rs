@@ -9,12 +9,15 @@ mod host;
 mod incus;
 mod join_file;
 mod join_token;
+mod leave;
 mod plan;
+mod restore;
 
 mod questions;
 
 mod sharing;
 mod step;
+mod survivor;
 mod systems;
 #[cfg(test)]
 mod tests;
@@ -34,7 +37,7 @@ use crate::config::{EnvVars, Installation};
 use crate::local::files::{Files, at};
 use crate::local::mariadb;
 use crate::local::snapshot::file_key;
-use crate::output::{print_raw, terminal_width};
+use crate::output::{print_message, print_raw, terminal_width};
 
 use crate::sharing::root_login;
 use crate::sharing::state::{Joined, State};
@@ -48,17 +51,37 @@ use step::{Plan, Step, list};
 
 /// Maximum size of a join file in bytes.
 const JOIN_FILE_MAX: u64 = 64 << 20;
+pub(super) use leave::leave;
 pub(super) use questions::confirm;
 
 pub(super) fn run(args: &SetupArgs, environment: &EnvVars) -> Result<(), CommandError> {
     let (files, _lock) = open(environment)?;
     let host = Host::read(&files, Services::read()?, environment)?;
+    if let Some(copy) = &args.restore {
+        if !State(&files).was_restored_from(&restore::sources(args)?) {
+            let (connection, cluster, plan) = restore::plan(args, copy, &files, &host)?;
+            return execute(args, (&files, &host, &connection), &cluster, &plan, None, environment);
+        }
+        say(
+            "",
+            "This host was restored from these paths already. To restore it again, first run `apelora host leave`.",
+        )?;
+    }
     let connection = Connection::choose(&host, args)?;
     let (mut cluster, mut joining) = (Cluster::default(), None);
     // With the token that it has used, a host goes on like without one.
     let token = args.join.as_deref().map(join_token::token_in).transpose()?.flatten();
-    let joined = if token.is_some() { State(&files).joined_if_whole() } else { State(&files).joined() };
+    let joined = match token {
+        Some(_) => State(&files).joined_if_whole(),
+        None => State(&files).refuse_if_left().and_then(|()| State(&files).joined()),
+    };
     let joined = joined?.filter(|joined| joined.host().is_some());
+    let present = joined.as_ref().and_then(Joined::host).map(|own| own.address).filter(|_| token.is_none());
+    if let Some(present) = present.filter(|present| args.address.is_some_and(|given| given != *present)) {
+        print_message(&format!(
+            "warning: --address has no effect, because this host has joined with {present}. See 'Move to other addresses' in restore.md."
+        ));
+    }
     let has_used = token.as_ref().is_some_and(|token| State(&files).has_used(token));
     let plan = match (&args.join, joined.as_ref()) {
         (Some(_), Some(joined)) if has_used => plan_shared_host(args, &files, joined, &host, &connection)?,
@@ -96,6 +119,7 @@ pub(super) fn run(args: &SetupArgs, environment: &EnvVars) -> Result<(), Command
 /// `apelora config share`: makes an installation that exists share its configuration.
 pub(super) fn share(args: &SetupArgs, environment: &EnvVars) -> Result<(), CommandError> {
     let (files, _lock) = open(environment)?;
+    State(&files).refuse_if_left()?;
     if State(&files).joined()?.is_some() {
         return say(
             "",
@@ -149,7 +173,7 @@ pub(super) fn member_urls(
     environment: &EnvVars,
 ) -> Result<BTreeMap<String, String>, CommandError> {
     let host = Host::read(files, Services::default(), environment)?;
-    let cluster = Connection::installed(&host)?.survey_protected(&host)?;
+    let cluster = Connection::installed(&host)?.survey_protected(&host).unwrap_or_default();
     Ok(cluster.servers.into_iter().map(|server| (server.name, server.url)).collect())
 }
 
@@ -225,6 +249,9 @@ fn plan_first_host(
             "this host is in no cluster of Incus or LXD, and reaches none that trusts it. Run the command on a member of the cluster, \
              or add --outside",
         ));
+    }
+    if !cluster.is_connected {
+        connection.refuse_if_superseded(host)?;
     }
     let plan =
         plan::first_host(host, &cluster, database, args.admin.as_deref()).map_err(CommandError::escaped)?;

@@ -143,13 +143,7 @@ fn plan_database(
     };
     let target = match wish {
         Some(Database::Replicated(hosts)) => {
-            if ![3, 5].contains(&hosts.len())
-                || hosts.iter().enumerate().any(|(i, host)| hosts[..i].contains(host))
-            {
-                return Err(
-                    "--hosts needs three or five different addresses, one of them this host's".to_owned()
-                );
-            }
+            check_replicas(&hosts)?;
             match host.galera.as_deref().map(galera_hosts) {
                 None => {
                     check_movable()?;
@@ -194,8 +188,15 @@ fn plan_database(
     Ok(is_shared)
 }
 
+pub(super) fn check_replicas(hosts: &[Ipv4Addr]) -> Result<(), String> {
+    if ![3, 5].contains(&hosts.len()) || hosts.iter().enumerate().any(|(i, host)| hosts[..i].contains(host)) {
+        return Err("--hosts needs three or five different addresses, one of them this host's".to_owned());
+    }
+    Ok(())
+}
+
 /// Chooses the members for the replicated database: this one, then Online ones in other failure domains.
-fn replicas(cluster: &Cluster) -> Result<Option<Vec<Ipv4Addr>>, String> {
+pub(super) fn replicas(cluster: &Cluster) -> Result<Option<Vec<Ipv4Addr>>, String> {
     let (mut chosen, mut others): (Vec<&Server>, Vec<_>) =
         cluster.servers.iter().partition(|server| Some(&server.name) == cluster.own.as_ref());
     if chosen.is_empty() || others.len() < 2 {

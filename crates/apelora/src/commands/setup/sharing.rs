@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
 use apelora_server::user_file::HOST_ACCOUNTS;
-use apelora_sharing::{Database, Edits, Items, Key, Role, Version, Wish, edits_between};
+use apelora_sharing::{Database, Items, Key, Role, Version, Wish, edits_between};
 
 use super::host::Host;
 use super::incus::Connection;
@@ -97,7 +97,14 @@ pub(super) fn plan_role(mut plan: Plan, host: &Host, role: Role, database_hosts:
 }
 
 impl Work {
-    pub(super) fn begin(&self, files: &Files, connection: &Connection) -> Result<(), CommandError> {
+    /// Installs the first version. A restore gives the `installation`, and the parts that are `not_in_files`.
+    pub(super) fn begin(
+        &self,
+        files: &Files,
+        connection: &Connection,
+        installation: Option<String>,
+        not_in_files: Items,
+    ) -> Result<Joined, CommandError> {
         // The line of the package would name a database that is not in use.
         files.change_settings(|settings| {
             let key = Key::Setting(DATABASE_URL.to_owned());
@@ -116,11 +123,12 @@ impl Work {
             account: root_login::ensure(files, &name)?,
         };
         items.insert(Key::Host(name.clone()), serde_json::to_string(&host).map_err(std::io::Error::from)?);
-        let joined =
-            Joined { name, version: Version::first(system::random_text()?, items, system::random_text()?) };
-        Install { joined: &joined, edits: &Edits::new(), expected: &Items::new(), restarts: false }
-            .run(files)
-            .map(drop)
+        let edits = edits_between(&Items::new(), &not_in_files);
+        items.extend(not_in_files);
+        let installation = installation.map_or_else(system::random_text, Ok)?;
+        let joined = Joined { name, version: Version::first(installation, items, system::random_text()?) };
+        Install { joined: &joined, edits: &edits, expected: &Items::new(), restarts: false }.run(files)?;
+        Ok(joined)
     }
 
     /// This host's address in the replicated database, or else the one that faces the cluster.

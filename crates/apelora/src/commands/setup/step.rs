@@ -59,6 +59,10 @@ pub(super) enum Step {
     StartAgent,
     /// Gives the other hosts what the earlier steps have changed.
     Publish,
+    /// Releases the members of a lost installation's network lease.
+    ReleaseLease(apelora_lease::Roster),
+    /// A step that only `--restore` has.
+    Restore(super::restore::Step),
 }
 
 pub(super) fn list<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
@@ -109,6 +113,8 @@ impl fmt::Display for Step {
             Self::StartAgent => {
                 write!(f, "Enable and start the agent, which keeps the configuration alike on all hosts")
             }
+            Self::ReleaseLease(_) => write!(f, "Release the members of the old network lease"),
+            Self::Restore(step) => step.fmt(f),
             Self::Publish => write!(f, "Give these changes to the other hosts"),
         }
     }

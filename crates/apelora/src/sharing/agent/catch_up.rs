@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use apelora_sharing::restore::supersedes;
 use apelora_sharing::{
     Head, HostKey, REPORT_INTERVAL, REPORT_LIFETIME, Role, Shared, Standing, Version, newest_trusted,
 };
@@ -48,8 +49,12 @@ impl Agent {
         let (joined, head) = (self.joined(), shared.map(|shared| &shared.head));
         let own = &joined.version;
         let foreign = shared.filter(|shared| shared.head.installation != own.installation);
-        if let Some(other) = foreign.filter(|it| it.age <= REPORT_LIFETIME || it.newest_supplied().is_some())
-        {
+        let is_in_force = |it: &&Shared| {
+            it.age <= REPORT_LIFETIME
+                || it.newest_supplied().is_some()
+                || supersedes(&it.head.installation, &own.installation)
+        };
+        if let Some(other) = foreign.filter(is_in_force) {
             let hosts: Vec<_> = other.head.hosts.keys().map(String::as_str).collect();
             return Err(Refusal::Final(format!(
                 "another configuration is shared through this database, on {}; join it with a token from `apelora host add` there",

@@ -15,7 +15,7 @@ use crate::local::snapshot::split_pem;
 use crate::sharing::link::SHORT;
 use crate::sharing::protocol::{Change, Refusal, Request};
 use crate::sharing::state::Finisher;
-use crate::sharing::{changes, https, network_lease, root_login};
+use crate::sharing::{changes, https, install, network_lease, root_login};
 
 /// The time between two runs of `apelora setup` that the agent starts.
 const SETUP_INTERVAL: Duration = Duration::from_secs(300);
@@ -84,6 +84,7 @@ impl Chores {
         {
             programs::galera(&["set-hosts"].into_iter().chain(hosts.split(' ')).collect::<Vec<_>>())?;
         }
+        install::renew_head(&agent.files)?;
         https::renew(&joined, &agent.files)
     }
 }
@@ -168,7 +169,9 @@ impl Agent {
 
 /// Ends the agent of a host that was removed.
 pub(super) fn end(agent: &Agent) -> Result<(), CommandError> {
-    drop(fs::remove_file(agent.files.installation.file(root_login::FILE)));
+    for name in [root_login::FILE, install::HEAD_FILE] {
+        drop(fs::remove_file(agent.files.installation.file(name)));
+    }
     programs::systemctl(&["disable", AGENT])?;
     agent.state().forget()
 }

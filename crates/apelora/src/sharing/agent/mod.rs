@@ -94,7 +94,7 @@ pub(crate) fn run(files: Files, environment: EnvVars) -> Result<(), CommandError
         let listener = TcpListener::bind(host.address).await.map_err(|error| {
             CommandError::escaped(format_args!(
                 "the agent cannot listen on {}: {error}. If this host has another address now, join it again with \
-                 `apelora host add`",
+                 `apelora host add`. If most hosts have, see 'Move to other addresses' in restore.md",
                 host.address
             ))
         })?;

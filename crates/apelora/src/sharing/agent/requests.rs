@@ -141,7 +141,7 @@ impl Agent {
             _ => None,
         };
         let wanted = |version: &_| match &earlier {
-            Some(earlier) => Ok(undo::returned(version, earlier)),
+            Some(earlier) => Ok(undo::returned(version, earlier, &self.files.installation)),
             None => changes::changed(version, change, &self.files.installation),
         };
         let order = Order { by, base, is_adopted: false, wanted: &wanted };

@@ -1,9 +1,7 @@
 //! Switches this host to a new version, and to its role in that.
 
-use std::fs;
 use std::sync::Arc;
 
-use apelora_server::user_file::HOST_ACCOUNTS;
 use apelora_sharing::{Edits, Role, Version, edits_between};
 use tokio::task::block_in_place;
 use tracing::{info, warn};
@@ -13,9 +11,9 @@ use crate::command_error::CommandError;
 use crate::commands::refresh_join_file;
 use crate::local::programs::{self, SERVER, WORKER};
 use crate::local::snapshot::Snapshot;
-use crate::sharing::install::{Install, is_kept_copy};
+use crate::sharing::install::{Install, drop_copies};
 use crate::sharing::root_login;
-use crate::sharing::state::{Finisher, Joined, PROPOSAL};
+use crate::sharing::state::{Finisher, Joined};
 
 impl Agent {
     /// Installs `version`, unless the host has moved on from `known`.
@@ -74,18 +72,10 @@ impl Agent {
     /// Stops the services and the database, and deletes the copies of secrets that are no part of a version.
     fn give_up_worker(&self) -> Result<(), CommandError> {
         programs::systemctl(&["disable", "--now", WORKER, SERVER])?;
-        let local = Snapshot::read(&self.files)?;
-        if local.galera.is_some() {
+        if Snapshot::read(&self.files)?.galera.is_some() {
             programs::galera(&["leave"])?;
         }
-        let is_copy = |name: &str| is_kept_copy(name) || ["join.json", HOST_ACCOUNTS].contains(&name);
-        let copies = local
-            .files
-            .keys()
-            .filter(|path| is_copy(&path.file_name().unwrap_or_default().to_string_lossy()));
-        copies.into_iter().try_for_each(fs::remove_file)?;
-        self.state().drop_proposals(u64::MAX);
-        self.state().drop_unfinished(PROPOSAL)?;
+        drop_copies(&self.files)?;
         self.state().set_finisher(None)
     }
 }

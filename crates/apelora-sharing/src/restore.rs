@@ -1,0 +1,209 @@
+//! Decides whether a backup and a copy of `/etc/apelora` may become an installation again.
+//!
+//! A restored installation gets an id of its own, so that no host of the lost one takes its versions. That id is
+//! `ORIGIN.TIME`: the id from before the first restore, and the Unix time of this one.
+
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::{Head, Invitation, Role};
+
+const DAY_SECS: u64 = 86_400;
+/// The length of the code in a receipt. It guards against mistakes, and is no secret.
+const CODE_LEN: usize = 8;
+
+fn origin_and_time(installation: &str) -> (&str, u64) {
+    installation
+        .split_once('.')
+        .map_or((installation, 0), |(origin, time)| (origin, time.parse().unwrap_or_default()))
+}
+
+/// The Unix time at which an installation was restored; 0 if it never was.
+pub fn restored_at(installation: &str) -> u64 {
+    origin_and_time(installation).1
+}
+
+/// Whether `later` has taken the place of `own`.
+pub fn supersedes(later: &str, own: &str) -> bool {
+    are_related(later, own) && restored_at(later) > restored_at(own)
+}
+
+/// Whether one installation was restored from the other, or both from the same.
+pub fn are_related(one: &str, other: &str) -> bool {
+    origin_and_time(one).0 == origin_and_time(other).0
+}
+
+/// Returns what a host prints once it has ended its worker. `installation` is empty if it shares nothing.
+pub fn receipt(host: &str, installation: &str, now: Duration) -> String {
+    let text = format!("{} {} {host}", origin_and_time(installation).0, now.as_secs() / DAY_SECS);
+    format!("{host}={}", &Invitation::digest_of(text.as_bytes())[..CODE_LEN])
+}
+
+/// What is left of an installation.
+#[derive(Clone, Debug, Default)]
+pub struct Remains {
+    /// The version that the backup names.
+    pub backup: Option<Head>,
+    /// The hosts whose workers have reported to the backup's database. Those that joined by a file are in no head.
+    pub reported: BTreeSet<String>,
+    /// The version of the copy. Version 0.2.0 of Apelora did not note it.
+    pub copy: Option<Head>,
+    /// The hosts that have an account in the copy.
+    pub accounts: BTreeSet<String>,
+}
+
+/// How the copy compares with the backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fit {
+    /// Both have the same version of the configuration.
+    Same,
+    /// The configuration was changed between the backup and the copy.
+    CopyIsNewer,
+    /// The copy lacks a change.
+    CopyIsOlder,
+    /// They are from different installations.
+    Foreign,
+    /// The copy does not name its version.
+    Unknown,
+}
+
+impl Remains {
+    fn heads(&self) -> impl Iterator<Item = &Head> {
+        self.backup.iter().chain(&self.copy)
+    }
+
+    /// Compares the copy with the backup.
+    pub fn fit(&self) -> Fit {
+        let order = |head: &Head| (restored_at(&head.installation), head.number);
+        match (&self.copy, &self.backup) {
+            (Some(copy), Some(backup)) if are_related(&copy.installation, &backup.installation) => {
+                match order(copy).cmp(&order(backup)) {
+                    Ordering::Less => Fit::CopyIsOlder,
+                    Ordering::Equal => Fit::Same,
+                    Ordering::Greater => Fit::CopyIsNewer,
+                }
+            }
+            (Some(_), _) => Fit::Foreign,
+            (None, _) if self.accounts.is_empty() || self.accounts.iter().any(|it| self.knows(it)) => {
+                Fit::Unknown
+            }
+            (None, _) => Fit::Foreign,
+        }
+    }
+
+    /// Whether a head or a worker's report names this host.
+    pub fn knows(&self, host: &str) -> bool {
+        self.reported.contains(host) || self.heads().any(|head| head.hosts.contains_key(host))
+    }
+
+    /// The hosts that may run a worker. One whose role is unknown counts.
+    pub fn workers(&self) -> BTreeSet<&str> {
+        let listed = self.heads().flat_map(|head| &head.hosts).filter(|(_, host)| host.role == Role::Worker);
+        let unknown = self.accounts.iter().filter(|name| !self.knows(name));
+        listed.map(|(name, _)| name).chain(&self.reported).chain(unknown).map(String::as_str).collect()
+    }
+
+    /// Returns the workers' hosts that have no receipt, and are not `lost`.
+    ///
+    /// # Errors
+    /// Returns a receipt that is mistyped, from another installation, or from before yesterday.
+    pub fn unaccounted<'a>(
+        &self,
+        receipts: &'a [String],
+        lost: &[String],
+        now: Duration,
+    ) -> Result<Vec<&str>, &'a str> {
+        let (mut left, day) = (self.workers(), Duration::from_secs(DAY_SECS));
+        for given in receipts {
+            let host = given.rsplit_once('=').unwrap_or_default().0;
+            let mut installations = self.heads().map(|head| head.installation.as_str()).chain([""]);
+            let days = [now.saturating_sub(day), now, now + day];
+            if !installations.any(|it| days.iter().any(|at| receipt(host, it, *at) == *given)) {
+                return Err(given);
+            }
+            left.remove(host);
+        }
+        Ok(left.into_iter().filter(|host| lost.iter().all(|lost| lost != host)).collect())
+    }
+
+    /// The id of the lost installation, if it had one.
+    pub fn installation(&self) -> Option<&str> {
+        self.heads().map(|head| head.installation.as_str()).max_by_key(|it| restored_at(it))
+    }
+
+    /// The id of the restored installation. `random` is its origin if the lost one had none.
+    pub fn next_installation(&self, random: &str, now: Duration) -> String {
+        let (origin, time) = origin_and_time(self.installation().unwrap_or(random));
+        format!("{origin}.{}", now.as_secs().max(time.saturating_add(1)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ListedHost;
+
+    const NOW: Duration = Duration::from_secs(100 * DAY_SECS);
+
+    fn head(installation: &str, number: u64, workers: &[&str]) -> Option<Head> {
+        let role = |name| if workers.contains(&name) { Role::Worker } else { Role::Member };
+        let hosts = ["s1", "s2", "s3"]
+            .map(|name| (name.to_owned(), ListedHost { role: role(name), is_member: true }));
+        Some(Head { installation: installation.to_owned(), number, hosts: hosts.into(), ..Head::default() })
+    }
+
+    #[test]
+    fn every_host_that_may_run_a_worker_needs_a_receipt_or_is_named_as_lost() {
+        let remains = Remains {
+            backup: head("a", 3, &["s1"]),
+            copy: head("a", 4, &["s2"]),
+            reported: ["by-file".to_owned()].into(),
+            accounts: ["s3", "unknown"].map(str::to_owned).into(),
+        };
+        assert_eq!(remains.unaccounted(&[], &[], NOW), Ok(vec!["by-file", "s1", "s2", "unknown"]));
+        let receipts =
+            [receipt("s1", "a.7", NOW - Duration::from_secs(DAY_SECS)), receipt("by-file", "", NOW)];
+        assert_eq!(
+            remains.unaccounted(&receipts, &["s2".to_owned(), "s9".to_owned()], NOW),
+            Ok(vec!["unknown"])
+        );
+        let old = receipt("s1", "a", NOW - Duration::from_secs(2 * DAY_SECS));
+        for wrong in ["s1".to_owned(), receipt("s1", "b", NOW), receipts[0].replace("s1=", "s2="), old] {
+            assert_eq!(remains.unaccounted(std::slice::from_ref(&wrong), &[], NOW), Err(&*wrong));
+        }
+    }
+
+    #[test]
+    fn a_copy_is_compared_with_the_backup_across_restores() {
+        for (installation, number, fit) in [
+            ("a.5", 3, Fit::Same),
+            ("a.5", 2, Fit::CopyIsOlder),
+            ("a", 9, Fit::CopyIsOlder),
+            ("a.6", 1, Fit::CopyIsNewer),
+            ("b.5", 3, Fit::Foreign),
+        ] {
+            let remains = Remains {
+                backup: head("a.5", 3, &[]),
+                copy: head(installation, number, &[]),
+                ..Remains::default()
+            };
+            assert_eq!(remains.fit(), fit, "{installation} {number}");
+        }
+        for (account, fit) in [("s2", Fit::Unknown), ("m2", Fit::Foreign)] {
+            let remains = Remains {
+                backup: head("a", 3, &[]),
+                accounts: [account.to_owned()].into(),
+                ..Remains::default()
+            };
+            assert_eq!(remains.fit(), fit);
+        }
+    }
+
+    #[test]
+    fn a_restored_installation_is_later_whatever_the_clock_says() {
+        let remains = Remains { backup: head("a.50", 3, &[]), copy: head("a", 9, &[]), ..Remains::default() };
+        assert_eq!(remains.next_installation("b", Duration::from_secs(7)), "a.51");
+        assert_eq!(["a", "a.50", "a.51", "b"].map(|own| supersedes("a.51", own)), [true, true, false, false]);
+    }
+}

@@ -1,0 +1,56 @@
+//! `apelora host leave`: ends this host's part in its installation, without the other hosts.
+
+use apelora_sharing::restore::receipt;
+use serde_json::json;
+
+use crate::command_error::CommandError;
+use crate::commands::network_lease::advice;
+use crate::config::EnvVars;
+use crate::local::files::Files;
+use crate::local::programs::{self, AGENT, GALERA, SERVER, WORKER, command, systemctl};
+use crate::local::snapshot::GALERA_CONFIG;
+use crate::output::{Format, print, print_message};
+use crate::printable::printable;
+use crate::sharing::state::{Installed, State};
+use crate::system;
+
+pub(in crate::commands) fn leave(
+    is_confirmed: bool,
+    format: Format,
+    environment: &EnvVars,
+) -> Result<(), CommandError> {
+    let (files, _lock) = super::open(environment)?;
+    let joined = State(&files).joined_if_whole()?;
+    print_message(
+        "This stops Apelora and its database on this host, until the host joins or restores an installation. Instances keep \
+         running, and the data and /etc/apelora stay.",
+    );
+    if joined.as_ref().is_some_and(|joined| advice::is_on(&joined.version)) {
+        print_message(
+            "WARNING: the network lease is on, and a change of a member's address closes its valve. If the installation still \
+             works, first run `apelora network-lease disable`.",
+        );
+    }
+    super::confirm(is_confirmed)?;
+    let name = match joined {
+        Some(joined) => joined.name,
+        None => files.settings()?.get("host").unwrap_or_else(system::host_name),
+    };
+    end_services(&files)?;
+    let installation = Installed::read(&files.installation).map(|it| it.installation).unwrap_or_default();
+    let receipt = receipt(&name, &installation, system::unix_time());
+    let text = format!(
+        "This host has left. Within a day, give this to `apelora setup --restore`:\n  --ended {}",
+        printable(&receipt)
+    );
+    print(format, &text, &json!({"name": name, "receipt": receipt}))
+}
+
+pub(super) fn end_services(files: &Files) -> Result<(), CommandError> {
+    systemctl(&["disable", "--now", AGENT, WORKER, SERVER])?;
+    State(files).leave()?;
+    match files.installation.root().join(GALERA_CONFIG).exists() {
+        true => programs::run(&mut command(&[GALERA, "leave"]), ""),
+        false => Ok(()),
+    }
+}
