@@ -36,8 +36,12 @@ pub fn are_related(one: &str, other: &str) -> bool {
 
 /// Returns what a host prints once it has ended its worker. `installation` is empty if it shares nothing.
 pub fn receipt(host: &str, installation: &str, now: Duration) -> String {
-    let text = format!("{} {} {host}", origin_and_time(installation).0, now.as_secs() / DAY_SECS);
-    format!("{host}={}", &Invitation::digest_of(text.as_bytes())[..CODE_LEN])
+    let (origin, time) = origin_and_time(installation);
+    let digest =
+        Invitation::digest_of(format!("{origin} {time} {} {host}", now.as_secs() / DAY_SECS).as_bytes());
+    // The backup may be from before the restore that has made this installation.
+    let suffix = if time == 0 { String::new() } else { format!(".{time}") };
+    format!("{host}={}{suffix}", &digest[..CODE_LEN])
 }
 
 /// What is left of an installation.
@@ -107,7 +111,8 @@ impl Remains {
     /// Returns the workers' hosts that have no receipt, and are not `lost`.
     ///
     /// # Errors
-    /// Returns a receipt that is mistyped, from another installation, or from before yesterday.
+    /// Returns a receipt that is mistyped, from another installation, from before yesterday, or from before a restore
+    /// that its host has joined.
     pub fn unaccounted<'a>(
         &self,
         receipts: &'a [String],
@@ -116,10 +121,16 @@ impl Remains {
     ) -> Result<Vec<&str>, &'a str> {
         let (mut left, day) = (self.workers(), Duration::from_secs(DAY_SECS));
         for given in receipts {
-            let host = given.rsplit_once('=').unwrap_or_default().0;
-            let mut installations = self.heads().map(|head| head.installation.as_str()).chain([""]);
+            let (host, code) = given.rsplit_once('=').unwrap_or_default();
+            let time = restored_at(code);
+            let origins = self.heads().map(|head| origin_and_time(&head.installation).0).chain([""]);
+            let mut installations = origins.map(|origin| format!("{origin}.{time}"));
             let days = [now.saturating_sub(day), now, now + day];
-            if !installations.any(|it| days.iter().any(|at| receipt(host, it, *at) == *given)) {
+            let has_returned =
+                self.heads().any(|it| it.hosts.contains_key(host) && restored_at(&it.installation) > time);
+            if has_returned
+                || !installations.any(|it| days.iter().any(|at| receipt(host, &it, *at) == *given))
+            {
                 return Err(given);
             }
             left.remove(host);
@@ -172,6 +183,14 @@ mod tests {
         for wrong in ["s1".to_owned(), receipt("s1", "b", NOW), receipts[0].replace("s1=", "s2="), old] {
             assert_eq!(remains.unaccounted(std::slice::from_ref(&wrong), &[], NOW), Err(&*wrong));
         }
+    }
+
+    #[test]
+    fn a_receipt_does_not_outlast_the_restore_that_its_host_has_joined() {
+        let remains = Remains { backup: head("a.7", 1, &["s1"]), ..Remains::default() };
+        let counts =
+            |installation| remains.unaccounted(&[receipt("s1", installation, NOW)], &[], NOW).is_ok();
+        assert_eq!(["a", "a.6", "a.7", "a.8"].map(counts), [false, false, true, true]);
     }
 
     #[test]
