@@ -6,6 +6,7 @@ sharing_losses.py [STORY...]
 import base64
 import contextlib
 import datetime
+import gzip
 import hashlib
 import http.client
 import json
@@ -60,6 +61,12 @@ class Restore(Story):
         self.s2 = self.lab.join(s1, "s2")
         self.older = copy_of(s1, "older")
         s1.add_user("bob")
+        s1.file("policy.d").mkdir()
+        for name in "policy.yaml", "policy.d/site.yaml":
+            s1.write(name, '"baremetal:node:delete": "role:admin"\n')
+        s1.append("apelora.toml", f'policy_file = "{self.lab.path("policy.yaml")}"\n')
+        s1.run("config", "apply", "--yes")
+        until(lambda: "policy.yaml" in s1.attempt("settings", "show").stdout, "s1 has restarted")
         s1.run("config", "set", "bmc_boot_secs", "20m")
         s1.run("node", "create", "--driver", "fake-hardware", "--name", "n1")
         self._hold("operator_hold")
@@ -107,12 +114,14 @@ class Restore(Story):
         new.refuses(self._restoring(*lost, copy=self.older), "older than the database")
         new.refuses(self._restoring(*lost, copy=self.s2.file("")), "ran no worker")
         new.refuses(self._restoring(*lost, copy=self.backup), "is no folder")
-        for name, cause in ("bmc-passwords.json", "lacks the BMC passwords"), ("users", "lacks files"):
+        for name, cause in ("bmc-passwords.json", "lacks the BMC passwords"), ("policy.d", "lacks files"):
             partial = shutil.copytree(self.copy, self.lab.folder / f"no-{name}", ignore=shutil.ignore_patterns(name))
             new.refuses(self._restoring(*lost, copy=partial), cause)
         for size in 0, 9, 50_000:
             (cut := self.lab.folder / "cut.db").write_bytes(self.backup.read_bytes()[:size])
             new.refuses(self._restoring(*lost, backup=cut), "damaged", "restore another backup")
+        cut.write_bytes(gzip.compress(self.backup.read_bytes()))
+        new.refuses(self._restoring(*lost, backup=cut), "unpack with gunzip")
         with contextlib.ExitStack() as stack:
             other = Host(Lab(stack, has_postgres=False), "s1")
             other.share()
@@ -147,6 +156,7 @@ class Restore(Story):
         new = self.new
         until(lambda: new.login("bob") == 200, "the account counts")
         equal(setting(new, "bmc_boot_secs"), "20m")
+        assert "role:admin" in new.file("policy.d/site.yaml").read_text()
         assert "operator_hold" in new.run("node", "maintenance", "list", "n1")
         assert "adds the account bob" in new.run("audit", "list", "--format", "json")
         new.run("bmc", "check")
@@ -207,6 +217,16 @@ class Years(FourHosts):
         equal(json.loads(s3.file("bmc-passwords.json").read_text()), self.lab.bmc_passwords)
         until(lambda: s3.attempt("node", "list").returncode == 0, "its root logs in")
 
+    def passwords(self):
+        """a map that lacks one password already is still refused the loss of the others"""
+        with contextlib.ExitStack() as stack:
+            first = Host(lab := Lab(stack, has_postgres=False), "s1")
+            lab.bmc_passwords.popitem()
+            first.share()
+            lab.join(first, "s2")
+            first.file("bmc-passwords.json").unlink()
+            first.refuses(["config", "apply", "--yes"], "would lack its password")
+
     def certificate(self):
         """the verdict names a user's certificate that ends, and all servers follow its renewal without a restart"""
         link = self.lab.folder / "live.pem"
@@ -241,6 +261,8 @@ class Years(FourHosts):
             host.address = host.address.replace("127.0.0.1", "127.0.7.1")
         words = ["setup", "--yes", "--address", s1.address, "--restore", self.lab.path("")]
         s1.run("host", "leave", "--yes")
+        # As after `cp -r` into /etc/apelora.
+        subprocess.run(["chown", "-R", "0:0", s1.file("")], check=True)
         s1.refuses([*words, "--lost", "s2,s9"], "has used the database")
         receipt = self.s2.json("host", "leave", "--yes")["receipt"]
         self.s3.worker.stop()

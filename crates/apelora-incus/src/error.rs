@@ -152,7 +152,8 @@ impl IncusError {
         match &self.problem {
             Problem::Http(error) => http_remedy(error, self.endpoint.starts_with("unix:")),
             Problem::Refused { kind: RefusalKind::Untrusted, .. } => Some(
-                "the server does not trust this client: add its certificate with `incus config trust add-certificate FILE` \
+                "the server does not trust this client. If Apelora was restored elsewhere, run `apelora host leave` here. Otherwise \
+                 add its certificate with `incus config trust add-certificate FILE` \
                  (LXD: `lxc config trust add FILE`), and check APELORA_INCUS_CLIENT_CERT; an Incus in PKI mode (server.ca) takes only a certificate from its \
                  authority",
             ),

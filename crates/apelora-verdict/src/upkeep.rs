@@ -52,7 +52,7 @@ fn backups(facts: &Facts<'_>) -> Option<Draft> {
         return last.map(|sentence| finding("last_backup", Level::Protected, sentence));
     }
     let sentence = format!(
-        "The daily backup has failed or not run on {failing}. {} Run it there to see the cause.",
+        "The daily backup has failed or not run on {failing}. Run it there to see the cause. {}",
         last.as_deref().unwrap_or("No good backup is known.")
     );
     let draft = finding("backup_failing", Level::AtRisk, sentence).needing_person();

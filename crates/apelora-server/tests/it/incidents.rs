@@ -188,3 +188,25 @@ async fn wrong_ids_get_a_remedy() {
     }
     client::send(lab.address, "GET", "/ui/incidents/s9", &[], None).await.expect(404);
 }
+
+#[tokio::test]
+async fn more_incidents_than_one_read_takes_are_each_listed_and_counted_once() {
+    const COUNT: usize = 105;
+    for (engine, lab) in engines().await {
+        let mut worker = FakeWorker::start(&lab.store).await;
+        publish(&worker, false, false, RUNS).await;
+        for _ in 0..COUNT {
+            worker = later(&lab, worker, 1_000).await;
+            publish(&worker, true, false, RunState::Unseen).await;
+            worker = later(&lab, worker, 100).await;
+            publish(&worker, false, false, RUNS).await;
+        }
+        let list = async |query: &str| {
+            lab.get(&format!("{INCIDENTS}{query}")).await["incidents"].as_array().unwrap().clone()
+        };
+        let all = list("").await;
+        assert_eq!(all.len(), COUNT, "{engine}");
+        assert_eq!(list(&format!("?limit=7&marker={}", all[49]["id"].as_str().unwrap())).await, all[50..57]);
+        assert_eq!(lab.get("/apelora/v1/availability").await["instances"][0]["periods"][0]["outages"], COUNT);
+    }
+}

@@ -68,6 +68,8 @@ async fn an_adopted_database_is_given_back_as_it_was() {
                 let hold = add(hold, Some("mine"));
                 operate(&store, name, &hold, &system(), &stamp_after(9)).await.unwrap();
             }
+            let holds = store.outline().await.unwrap().holds;
+            assert!(holds.iter().any(|(hold, _)| hold == "hardware_failure on free"), "{holds:?}");
             store.close().await;
             if round == 1 {
                 // As if the first attempt had been interrupted.

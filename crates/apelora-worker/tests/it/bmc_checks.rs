@@ -251,3 +251,25 @@ async fn the_status_shows_a_read_only_account_and_an_unverified_role() {
     }
     worker.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_leader_reports_when_the_certificate_of_a_bmc_ends() {
+    let pace = time_lapse(1);
+    let kinds = [("s1", BmcKind::Ipmi), ("s2", BmcKind::Redfish), ("s3", BmcKind::Ipmi)];
+    let harness =
+        Harness::start(|plan| plan.members = kinds.map(|(name, bmc)| MemberPlan::new(name, bmc)).to_vec())
+            .await;
+    pace.set(4);
+    let _worker = harness.start_worker(harness.config()).await;
+    let mut names = Vec::new();
+    for _ in 0..300 {
+        let reports = harness.store.worker_reports().await.unwrap();
+        names
+            .extend(reports.into_iter().flat_map(|(_, report)| report.upkeep.certificates).map(|it| it.name));
+        if !names.is_empty() {
+            break;
+        }
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    }
+    assert_eq!(names, ["s2"]);
+}

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 
 use apelora_fencing::bmc_map::SecretName;
 use apelora_server::user_file::HOST_ACCOUNTS;
-use apelora_sharing::{Edits, Items, Key, Role};
+use apelora_sharing::{Edits, Head, Items, Key, Role};
 use apelora_worker::bmc_map::edit;
+use serde::{Deserialize, Serialize};
 
 use super::check::settings_after;
 use super::state::{Joined, PROPOSAL, State};
@@ -28,6 +29,14 @@ const READ_ONCE: [&str; 3] = ["incus_client_cert", "incus_client_key", "sanlock_
 
 /// The file in `/etc/apelora` with the head of the version. It tells a restore what a copy of that folder holds.
 pub(crate) const HEAD_FILE: &str = "installation.json";
+
+/// The content of [`HEAD_FILE`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct HeadFile {
+    pub(crate) head: Head,
+    /// The shared files. No setting names those in `policy.d`.
+    pub(crate) files: Vec<String>,
+}
 
 /// What to install.
 pub(crate) struct Install<'a> {
@@ -196,8 +205,12 @@ pub(crate) fn readers_of_file(installation: &Installation, settings: &Settings, 
 
 /// Prepares [`HEAD_FILE`], unless it is as it should be. The caller holds [`State::lock`].
 fn stage_head(files: &Files, joined: &Joined) -> Result<Option<Staged>, CommandError> {
-    let (path, text) =
-        (files.installation.file(HEAD_FILE), format!("{:#}\n", serde_json::json!(joined.version.head())));
+    let names = joined.version.items().keys().filter_map(|key| match key {
+        Key::File(name) => Some(name.clone()),
+        _ => None,
+    });
+    let content = HeadFile { head: joined.version.head(), files: names.collect() };
+    let (path, text) = (files.installation.file(HEAD_FILE), format!("{:#}\n", serde_json::json!(content)));
     let is_current = fs::read_to_string(&path).is_ok_and(|old| old == text);
     (!is_current).then(|| files.stage(&path, text.as_bytes(), Readers::Services)).transpose()
 }

@@ -111,6 +111,18 @@ mod tests {
         Roster { generation: generation.into(), phase, port: 7386, key, members, open_ports: Vec::new() }
     }
 
+    #[test]
+    fn a_survivors_roster_is_outdone_but_switches_no_lease_off() {
+        let needs =
+            |generation, phase| needs_end(Some(&roster(generation, phase)), &roster(5, Phase::Off)).ok();
+        assert_eq!([needs(4, Phase::Off), needs(5, Phase::Off)], [Some(true), Some(false)]);
+        assert_eq!([needs(4, Phase::On), needs(6, Phase::On)], [None, Some(false)]);
+        assert_eq!(
+            [Phase::Off, Phase::On].map(|phase| needs_end(None, &roster(5, phase)).ok()),
+            [Some(true), None]
+        );
+    }
+
     /// The member s1, whose version has this roster.
     fn joined(roster: &Roster) -> Joined {
         let (address, key) = (([10, 0, 0, 1], 7385).into(), HostKey([1; 16]));

@@ -24,7 +24,13 @@ async fn a_report_counts_until_it_is_old_or_deleted() {
         assert_eq!(store.worker_reports().await.unwrap(), [(second, idle)]);
 
         store.shift_clock(REPORT_LIFETIME * 200);
+        assert_eq!(
+            store.outline().await.unwrap().workers.len(),
+            1,
+            "a restore asks for a silent worker's host"
+        );
         store.set_worker_report(second, None).await.unwrap();
+        assert_eq!(store.outline().await.unwrap(), apelora_store::Outline::default());
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_worker").await, 1, "old rows go, but the last");
         assert_eq!(
             (store.worker_reports().await.unwrap(), store.has_had_worker().await.unwrap()),

@@ -23,7 +23,7 @@ pub(in crate::commands) fn leave(
     let joined = State(&files).joined_if_whole()?;
     print_message(
         "This stops Apelora and its database on this host, until the host joins or restores an installation. Instances keep \
-         running, and the data and /etc/apelora stay.",
+         running, and the data and /etc/apelora stay. If no other host runs a worker, NOTHING IS PROTECTED meanwhile.",
     );
     if joined.as_ref().is_some_and(|joined| advice::is_on(&joined.version)) {
         print_message(
@@ -40,7 +40,7 @@ pub(in crate::commands) fn leave(
     let installation = Installed::read(&files.installation).map(|it| it.installation).unwrap_or_default();
     let receipt = receipt(&name, &installation, system::unix_time());
     let text = format!(
-        "This host has left. Within a day, give this to `apelora setup --restore`:\n  --ended {}",
+        "This host has left. It joins again with a token from `apelora host add`.\nIf no worker is left, give this within a day to `apelora setup --restore`:\n  --ended {}",
         printable(&receipt)
     );
     print(format, &text, &json!({"name": name, "receipt": receipt}))

@@ -64,7 +64,7 @@ pub(super) fn run(args: &SetupArgs, environment: &EnvVars) -> Result<(), Command
         }
         say(
             "",
-            "This host was restored from these paths already. To restore it again, first run `apelora host leave`.",
+            "The files and data of these paths are on this host already. To read them again, first run `apelora host leave`.",
         )?;
     }
     let connection = Connection::choose(&host, args)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use apelora_server::user_file::{self, HOST_ACCOUNTS};
-use apelora_sharing::{Head, Items};
+use apelora_sharing::Items;
 use serde_json::json;
 
 use super::refusal;
@@ -16,7 +16,7 @@ use crate::local::files::Files;
 use crate::local::settings::{NAMES, Settings};
 use crate::local::snapshot::{Snapshot, files_left_out, path_of};
 use crate::sharing::check::{check_files, missing_passwords};
-use crate::sharing::install::HEAD_FILE;
+use crate::sharing::install::{HEAD_FILE, HeadFile};
 use crate::sharing::root_login;
 
 pub(super) const IDENTITY: [&str; 2] = ["incus_client_cert", "incus_client_key"];
@@ -60,8 +60,8 @@ impl ConfigCopy {
         let is_member = self.text_of(root_login::FILE).is_some() && self.hosts().is_empty();
         if settings.get("incus_url").is_none() && (is_member || settings.get("bmc_map").is_none()) {
             return Err(CommandError::escaped(
-                "its host ran no worker; take the copy of one that did. In a site without a cluster, put the files back, and \
-                 run `apelora db restore`",
+                "these are the files of a host that ran no worker; name the copy of one that did. In a site without a \
+                 cluster, put the files back, and run `apelora db restore`",
             ));
         }
         let items = self
@@ -69,12 +69,15 @@ impl ConfigCopy {
             .items()
             .map_err(|_| CommandError::escaped("its BMC passwords are damaged; take another"))?;
         check_files(installation, settings, &Items::new(), &items)?;
-        let mut missing = files_left_out(installation, &items);
+        let listed =
+            self.head_file().into_iter().flat_map(|it| it.files).map(|name| installation.file(&name));
+        let mut missing: BTreeSet<_> = listed.filter(|path| !self.old.files.contains_key(path)).collect();
+        missing.extend(files_left_out(installation, &items));
         missing.retain(|path| !path.exists() && !self.is_identity(path));
         match missing.is_empty() {
             true => Ok(()),
             false => Err(CommandError::escaped(format_args!(
-                "it lacks files that its settings name; take a whole copy, or put them on this host: {}",
+                "it lacks files of the configuration; take a whole copy, or put them on this host: {}",
                 list(missing.iter().map(|path| path.display()))
             ))),
         }
@@ -121,7 +124,7 @@ impl ConfigCopy {
         Host { settings, ..host.clone() }
     }
 
-    pub(super) fn head(&self) -> Option<Head> {
+    pub(super) fn head_file(&self) -> Option<HeadFile> {
         serde_json::from_str(&self.text_of(HEAD_FILE)?).ok()
     }
 

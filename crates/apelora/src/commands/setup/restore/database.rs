@@ -1,7 +1,7 @@
 //! Finds out where the data of a lost installation are, and checks them without changing them.
 
 use std::fs::File;
-use std::io::{self, BufReader, Read as _};
+use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -61,12 +61,19 @@ impl Source {
             }
             (Some(backup), _) => std::path::absolute(backup)?,
         };
+        if backup.is_dir() {
+            return Err(refusal("--backup is a folder; name one of the backups in it"));
+        }
         let mut header = [0; SQLITE_HEADER.len()];
         let is_read =
             apelora_text::open_regular(&backup).map_err(at(&backup))?.read_exact(&mut header).is_ok();
 
-        let unusable =
-            |cause: io::Error| refusal(format!("{}: {cause}; restore another backup", backup.display()));
+        let unusable = |cause: io::Error| {
+            refusal(format!(
+                "{}: {cause}. If there is no whole file, restore another backup",
+                backup.display()
+            ))
+        };
         if !is_read || header != *SQLITE_HEADER {
             return Ok((Self::Dump(backup.clone()), of_dump(&backup).map_err(unusable)?));
         }
@@ -84,9 +91,19 @@ impl Source {
 fn of_dump(path: &Path) -> io::Result<Outline> {
     let mut unpack = command(&["gzip", "--decompress", "--stdout", "--force"]);
     let mut gzip = unpack.stdin(File::open(path)?).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-    let outline = gzip.stdout.take().map(|dump| Outline::of_dump(BufReader::new(dump)));
+    let outline = gzip.stdout.take().map(|dump| {
+        let mut dump = BufReader::new(dump);
+        match dump.fill_buf()?.starts_with(SQLITE_HEADER) {
+            true => Err(io::Error::other(
+                "it is a compressed SQLite file, which you must first unpack with gunzip",
+            )),
+            false => Outline::of_dump(dump),
+        }
+    });
     let is_whole = gzip.wait()?.success();
-    outline.filter(|_| is_whole).unwrap_or_else(|| Err(io::Error::other("it is damaged")))
+    outline
+        .filter(|outline| is_whole || outline.is_err())
+        .unwrap_or_else(|| Err(io::Error::other("it is damaged")))
 }
 
 fn external(url: String, copy: &ConfigCopy, files: &Files) -> Result<(Source, Outline), CommandError> {

@@ -56,8 +56,8 @@ pub(super) fn plan(
         host.services.are_used || host.galera.is_some() || Installed::read(&host.installation).is_some();
     if is_in_use && !State(files).has_left() {
         return Err(refusal(
-            "this host is part of an installation. If that works, `apelora db restore` takes its database back. If it is \
-             lost, first run `apelora host leave` here",
+            "this host is part of an installation. If its workers are lost, first run `apelora host leave` here. If only \
+             the data are wrong, run `apelora db restore` on a worker's host",
         ));
     }
     let copy = ConfigCopy::read(folder, files)?;
@@ -65,7 +65,7 @@ pub(super) fn plan(
     let remains = Remains {
         backup: outline.head,
         reported: outline.workers,
-        copy: copy.head(),
+        copy: copy.head_file().map(|it| it.head),
         accounts: copy.hosts(),
     };
     let rosters = [orphaned::roster_in(&copy.folder)?, orphaned::roster_in(&host.installation.file(""))?];
@@ -79,6 +79,13 @@ pub(super) fn plan(
     let mut notes = check_fit(args, &remains, &copy, &cluster, is_superseded)?;
     check_ends(args, &remains, &cluster, State(files).has_left().then_some(&name))?;
     connection.check_pki(files, &copy.identity())?;
+    if source.backup().is_some() && (host.has_sqlite_data || State(files).has_left() && host.has_mariadb) {
+        notes.push(
+            "The backup replaces this host's own data. If those are intact and newer, first make a backup of them: see \
+             'Move to other addresses' in restore.md."
+                .to_owned(),
+        );
+    }
     let https = copy.https(files, &mut notes)?;
     let written = copy.for_host(host, &name, &source, files, &mut notes)?;
     let mut not_in_files = Items::from_iter(https.map(|value| (Key::Https, value)));
@@ -129,7 +136,7 @@ fn reach_cluster(
         cluster = connection.survey(&host)?;
         if cluster.needs_token {
             return Err(refusal(
-                "this host is in no cluster, and reaches none with the copy's certificate. Run the command on a member, or add --outside",
+                "this host is in no cluster, and reaches none with the copy's certificate and key. Run the command on a member, or add --outside",
             ));
         }
     }

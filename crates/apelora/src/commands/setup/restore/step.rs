@@ -5,6 +5,7 @@ use std::process::Command;
 use std::{fmt, fs};
 
 use apelora_maintenance::Authority;
+use apelora_server::user_file::HOST_ACCOUNTS;
 use apelora_sharing::Items;
 use apelora_store::DatabaseUrl;
 use serde::Deserialize;
@@ -18,7 +19,8 @@ use crate::commands::setup::leave::end_services;
 use crate::commands::setup::say;
 use crate::local::files::{Files, Readers, at, optional};
 use crate::local::programs;
-use crate::sharing::install::free_copy_name;
+use crate::sharing::https::AUTHORITY_FILE;
+use crate::sharing::install::{HEAD_FILE, free_copy_name};
 use crate::sharing::root_login;
 use crate::sharing::state::{Joined, State};
 use crate::system;
@@ -69,7 +71,7 @@ impl Step {
             Self::Trust { old, name } => {
                 work.connection.replace_trust(files, &work.host()?, (old, name), work.token.as_ref())
             }
-            Self::Data(backup) => restore_data(backup.as_deref()),
+            Self::Data(backup) => restore_data(backup.as_deref(), work.host()?.has_sqlite_data),
             Self::Begin { installation, not_in_files, sources } => {
                 let joined = work.sharing.begin(
                     files,
@@ -98,13 +100,19 @@ fn write_files(files: &Files, written: &Written) -> Result<(), CommandError> {
         }
         files.replace(path, &file.content, file.readers)?;
     }
+    // A person who has put the copy in place may have lost the owners of these, which later writes keep.
+    for path in [HOST_ACCOUNTS, AUTHORITY_FILE, HEAD_FILE].map(|name| files.installation.file(name)) {
+        let content = optional(fs::read(&path)).map_err(at(&path))?;
+        content.map_or(Ok(()), |content| files.replace(&path, &content, Readers::Services))?;
+    }
     Ok(())
 }
 
-fn restore_data(backup: Option<&Path>) -> Result<(), CommandError> {
+fn restore_data(backup: Option<&Path>, had_data: bool) -> Result<(), CommandError> {
     #[derive(Deserialize)]
     struct Restored {
         last_row_at: Option<String>,
+        kept: Option<String>,
     }
     let mut command = Command::new(programs::own_program()?);
     command.args(["db", if backup.is_some() { "restore" } else { "restored" }]).args(backup);
@@ -113,7 +121,9 @@ fn restore_data(backup: Option<&Path>) -> Result<(), CommandError> {
         .env_remove("APELORA_DATABASE_URL")
         .env_remove("APELORA_CONFIG");
     let answer = programs::output(&mut command, "")?;
-    let Restored { last_row_at } = serde_json::from_str(&answer).map_err(std::io::Error::from)?;
+    let Restored { last_row_at, kept } = serde_json::from_str(&answer).map_err(std::io::Error::from)?;
+    kept.filter(|_| had_data)
+        .map_or(Ok(()), |kept| say("", &format!("This host's own data are kept as {kept}.")))?;
     last_row_at.map_or(Ok(()), |at| {
         say("", &format!("The audit trail ends at {at}. Later holds, locks and targets are missing."))
     })
