@@ -3,6 +3,7 @@
 use apelora_sharing::restore::receipt;
 use serde_json::json;
 
+use super::incus::trust::IDENTITY_FILES;
 use crate::command_error::CommandError;
 use crate::commands::network_lease::advice;
 use crate::config::EnvVars;
@@ -48,7 +49,12 @@ pub(in crate::commands) fn leave(
 
 pub(super) fn end_services(files: &Files) -> Result<(), CommandError> {
     systemctl(&["disable", "--now", AGENT, WORKER, SERVER])?;
-    State(files).leave()?;
+    let state = State(files);
+    if !state.has_left() {
+        // A restore that was killed at its very end leaves them. The next one must not have the same key trusted.
+        IDENTITY_FILES.into_iter().try_for_each(|name| state.remove(name))?;
+    }
+    state.leave()?;
     match files.installation.root().join(GALERA_CONFIG).exists() {
         true => programs::run(&mut command(&[GALERA, "leave"]), ""),
         false => Ok(()),
