@@ -318,9 +318,12 @@ mod tests {
             (three(), Replicated, 9, &replaces("m7"), "m7 is no host"),
             (three(), Replicated, 1, &plain, "--replace m1"),
         ] {
-            let refused = before.admit("new", host(number, Member), wish, database).unwrap_err();
+            let new = Host { key: HostKey([99; 16]), ..host(number, Member) };
+            let refused = before.admit("new", new, wish, database).unwrap_err();
             assert!(refused.contains(problem), "{refused}");
         }
+        let renamed = three().admit("new", host(1, Member), &plain, Replicated).unwrap_err();
+        assert!(renamed.contains("`apelora host rename m1 new`"), "{renamed}");
     }
 
     #[test]

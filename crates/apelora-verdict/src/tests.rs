@@ -154,7 +154,8 @@ impl Cluster {
 
     /// Lists a member as Offline. The others then lack a majority for a second failure.
     fn fail(&mut self, name: &str, state: MemberState, needs_person: bool) -> &mut Member {
-        self.refuse(&NAMES, "not_minority");
+        let forecasts = self.members.iter_mut().filter_map(|it| it.status.forecast.as_mut());
+        forecasts.for_each(|it| it.refusals.push("not_minority".into()));
         let member = self.member(name);
         (member.listed, member.status.forecast) = (Some("Offline"), None);
         member.status.condition = condition(state, needs_person);

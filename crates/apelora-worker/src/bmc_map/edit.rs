@@ -285,6 +285,14 @@ mod tests {
     }
 
     #[test]
+    fn a_renamed_entry_keeps_its_text_and_replaces_no_other() {
+        let map = r#"{"members": {"s1": {"user": "s2"}, /* rack 4 */ "s2": {"user": "s2" /* old */}}}"#;
+        assert_eq!(with_entry_renamed(map, "s2", "s9"), Some(map.replace("\"s2\":", "\"s9\":")));
+        assert_eq!(with_entry_renamed(map, "s2", "s1"), None);
+        assert_eq!(with_entry_renamed(map, "s3", "s9"), None);
+    }
+
+    #[test]
     fn a_password_may_have_any_characters() {
         let name = SecretName::for_member("s-1");
         let first = with_password("# mine", &name, "a\"\\ #é").unwrap();
