@@ -7,11 +7,11 @@ import time
 
 from harness import ROOT, equal
 from incus_cluster import lives, ran_once
-from protect_lab import Host, Lab, at_once
+from protect_lab import OUTSIDE, Host, Lab, at_once
 from protect_lease_site import Site, has_valve, valve
 from protect_operator import Job, all_are_protected, database_has, host_list, logs_in, roles, tokens
 from protect_power import Server
-from protect_setup import ADMIN, ADMIN_PASSWORD, findings, verdict, wait
+from protect_setup import ADMIN, ADMIN_PASSWORD, SETUP, add_bmc, findings, install, verdict, wait
 from protect_switch import Frames
 from protect_year import CUT, Year
 
@@ -122,6 +122,21 @@ def the_hosts_move_to_other_addresses_and_one_that_was_off_starts_no_second_work
     all_are_protected(lab)
 
 
+def a_host_outside_the_cluster_is_restored_with_a_token(lab: Lab) -> None:
+    host = lab.hosts[OUTSIDE]
+    install(lab, [host])
+    host.run(f"{SETUP} --outside {lab.cluster_token()}")
+    for member in lab.cluster.members:
+        add_bmc(host, member)
+    archive, old = saved(host), trusted(lab)
+    install(lab, [host])
+    mount(host, archive)
+    host.type(f"{RESTORE.format(OUTSIDE)} --yes --outside {lab.cluster_token()}", {})
+    assert len(trusted(lab)) == 1 and not trusted(lab) & old
+    host.attempt("apelora enable")
+    wait(lambda: verdict(host).get("protected") == len(lab.members), "all servers are protected")
+
+
 def protect_again(site: Site) -> None:
     site.incus_is_whole()
     first = site.servers[0].host
@@ -206,5 +221,6 @@ YEAR = Year(
         "disks": [six_commands_follow_the_loss_of_all_system_disks, CUT],
         "addresses": [the_hosts_move_to_other_addresses_and_one_that_was_off_starts_no_second_worker],
         "rename": [a_renamed_server_keeps_its_role_and_its_bmc],
-    }
+    },
+    final={"outside": [a_host_outside_the_cluster_is_restored_with_a_token]},
 )
