@@ -130,15 +130,17 @@ def a_saved_firewall_cuts_off_neither_a_released_member_nor_the_agent_of_a_close
         saved.write_text(
             "flush ruleset\n" + s1.sh("for it in inet netdev; do nft list table $it apelora_valve_spare; done")
         )
+        # Another system's nft does not see this one's files.
+        load = f'nft "$(cat {saved})"'
         s1.signal("KILL", "valve")
         s1.holder.wait(20)
         s1.start_holder()
         site.cut()
         until(lambda: "valve is closed" in s1.text(MOTD), LEASE + 5, "the valve closes")
-        s1.sh(f"nft -f {saved}")
+        s1.sh(load)
         site.heal()
         until(lambda: not s1.text(MOTD), 20, "the valve opens")
         s1.order(wish=False)
         s1.becomes("released")
-        s1.sh(f"nft -f {saved}")
+        s1.sh(load)
         until(lambda: not s1.tables(), 10, "the saved tables are removed")
