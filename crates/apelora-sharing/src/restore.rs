@@ -60,7 +60,7 @@ pub struct Remains {
 /// How the copy compares with the backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fit {
-    /// Both have the same version of the configuration.
+    /// The copy and the backup have the same version of the configuration.
     Same,
     /// The configuration was changed between the backup and the copy.
     CopyIsNewer,

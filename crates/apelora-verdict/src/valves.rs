@@ -96,7 +96,7 @@ pub(crate) fn warnings(facts: &Facts<'_>, leading: &CurrentPass<'_>) -> Vec<Find
         .collect()
 }
 
-/// Notes that the failure of one switch would cut off storage and guests that have networks of their own.
+/// Warns if the lease uses only one network, because its failure would close all valves.
 pub(crate) fn single_network(facts: &Facts<'_>) -> Option<Draft> {
     let sentence = "The network lease uses only the cluster's network. If that fails, all valves close, which stops the \
                     traffic on every other network too. `apelora network-lease enable` offers those that the members share.";
