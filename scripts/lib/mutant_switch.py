@@ -59,5 +59,4 @@ def weave(sources: dict[str, str], mutants: dict[int, list[Edit]]) -> dict[str, 
         text = woven[file]
         cases = "".join(f"{number} => {body}\n" for number, body in bodies.items())
         woven[file] = f"{text[:begin]}{{ match crate::mutant() {{ {cases} _ => {text[begin:end]} }} }}{text[end:]}"
-    woven["lib.rs"] += SWITCH
-    return woven
+    return {file: text + SWITCH if file.endswith("/lib.rs") else text for file, text in woven.items()}

@@ -241,7 +241,7 @@ check() { if "${@:2}"; then result passed "$SUITE: $1"; else result failed "$SUI
 
 # Cargo's arguments for the optimised build of the simulations. The alias `cargo simulate` has the same.
 # shellcheck disable=SC2034 # used by the scripts that read this one
-SIMULATION=(-p apelora -p apelora-fencing -p apelora-lease --features 'apelora-fencing/simulation,apelora-lease/simulation'
+SIMULATION=(-p apelora -p apelora-leader -p apelora-lease --features 'apelora-leader/simulation,apelora-lease/simulation'
   --config .cargo/simulation.toml)
 
 # cargo_tests CRATE[,CRATE...] ARGS...: builds only the test programs of these crates, and runs them with nextest's ARGS.

@@ -122,7 +122,7 @@ def test_quick_takes_a_crate_and_a_filter(checkout):
     assert chosen(checkout, "--quick", "fencing", "guards::") == {"rust": "run_tests: apelora-fencing guards::"}
     assert chosen(checkout, "--quick", "crates/apelora-worker/") == {"rust": "run_tests: apelora-worker"}
     assert chosen(checkout, "--quick", "worker") == {"rust": "run_tests: apelora-worker"}
-    assert chosen(checkout, "--quick", "fencing", "night::") == {"simulation": "run_tests: apelora-fencing night::"}
+    assert chosen(checkout, "--quick", "leader", "night::") == {"simulation": "run_tests: apelora-leader night::"}
     assert chosen(checkout, "--quick", "nights") == {"rust": "run_tests: apelora-nights"}
     assert list(chosen(checkout, "--quick", "nights", str(checkout.folder / "tests/nights"))) == ["nights"]
     assert chosen(checkout, "--quick", "rust") == {"rust": "run"}

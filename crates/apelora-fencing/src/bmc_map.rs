@@ -297,7 +297,7 @@ impl MapEntry {
     }
 
     /// Identifies the account that this entry logs in with. Servers in one chassis can share it.
-    pub(crate) fn account(&self) -> String {
+    pub fn account(&self) -> String {
         match &self.access {
             Access::Redfish { address, user, secret, .. } | Access::Ipmi { address, user, secret, .. } => {
                 format!("{user}@{address} {}", secret.as_str())

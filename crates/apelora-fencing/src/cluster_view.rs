@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::identity::OwnUuid;
 use crate::ids::MemberName;
 use crate::time::BootTime;
 
@@ -287,7 +288,7 @@ impl NewConnection {
 }
 
 /// Whether `offline` of `total` members are fewer than half.
-pub(crate) const fn is_minority(offline: usize, total: usize) -> bool {
+pub const fn is_minority(offline: usize, total: usize) -> bool {
     2 * offline < total
 }
 
@@ -302,6 +303,33 @@ pub fn dead_domains<'a>(members: impl Iterator<Item = (&'a str, bool)>) -> BTree
         tally.1 &= offline;
     }
     domains.into_iter().filter(|(_, (n, all))| *n >= 2 && *all).map(|(d, _)| d).collect()
+}
+
+/// What a member reports about itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct MemberReport {
+    /// Whether the member answered a request sent directly to its address; `None` if no request was sent.
+    ///
+    /// A connection that the member's kernel refuses counts as an answer.
+    pub answers: Option<bool>,
+    /// What that answer shows, if the member is neither dead nor cut from the cluster.
+    pub life: Option<SignOfLife>,
+    /// The hardware UUID that the member has reported since it last came Online.
+    pub hardware: OwnUuid,
+    /// How long the member's operating system has been running.
+    pub uptime: Option<Duration>,
+}
+
+/// Why a member that the cluster does not list as alive is known to work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SignOfLife {
+    /// The member returned the member list, so it reaches the cluster's database.
+    ///
+    /// A daemon that shuts down does so while it waits for open operations, and rejects heartbeats.
+    ReachesDatabase,
+    /// The member's kernel refused the connection, or its Incus daemon said that it is starting or stopping.
+    DaemonAway,
 }
 
 #[cfg(test)]

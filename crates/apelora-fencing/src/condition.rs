@@ -1,503 +1,171 @@
-//! Summarizes a member's state for people, in one sentence.
-//!
-//! The summary also says whether a person must act. It is for display only and affects no decision. The
-//! leader creates the summary after each pass, and it appears in the member list, on the member page, in
-//! `apelora fence explain` and in the worker's log.
+//! A member's condition as it is stored and shown: a state, a sentence, and whether a person is needed.
 
-mod bar;
 mod reason_text;
-mod restarts;
-mod summary;
-mod waiting;
 
 use std::time::Duration;
 
-use crate::cluster_view::{EvacuationStatus, Healing, ListedStatus};
-use crate::decide::{Action, Verdict};
-use crate::decision_input::{HardwareMatch, LastSignOfLife, MemberFacts, World};
-use crate::event::SignOfLife;
-use crate::foreign_text::shell_quote;
-use crate::guard::MeasuredValue;
-use crate::reason::ReasonCode;
-use crate::restart_plan::PlanKind;
-use crate::status::{Activity, CheckStatus, InstanceStatus};
-use crate::stored_rows::{Boot, MemberRow, ProofRow, RecordStatus};
-use crate::supervisor::{Obstacle, Retries};
+use serde::{Deserialize, Serialize};
+use strum::{EnumString, IntoStaticStr, VariantArray};
+
+pub use self::reason_text::{inspection_hint, persistent_reason_text, transient_reason_text};
 use crate::time::format_duration;
-use crate::{OpenEnum, Product};
 
-pub use reason_text::persistent_reason_text;
-use reason_text::{inspection_hint, transient_reason_text};
-use restarts::{RestartSummary, describe_instances_in_need};
-pub use summary::{Condition, MemberState};
-pub use waiting::Absence;
+/// The state of a member. The variants are ordered by urgency, most urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(EnumString, VariantArray, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
+pub enum MemberState {
+    /// The member has been silent for too long and is not proven off. Its instances are down.
+    NotProvenOff,
+    /// The member is proven off. The restarts of its instances are finished, blocked or not needed.
+    ProvenOff,
+    /// The member is off, and its instances are being restarted elsewhere.
+    RestartingElsewhere,
+    /// The member is being switched off.
+    BeingSwitchedOff,
+    /// The member is silent, but not yet switched off.
+    Silent,
+    /// The member is silent, but may be booting.
+    Booting,
+    /// A power lock prevents the member from being switched off.
+    Locked,
+    /// The member is running, but if it failed, Apelora could not switch it off or restart its instances.
+    Unprotected,
+    /// The member's instances were moved away on purpose.
+    Evacuated,
+    /// The member's state is not known.
+    Unknown,
+    /// The cluster does not list the member.
+    NotAMember,
+    /// The member runs.
+    Healthy,
+}
 
-/// How long a member must leave probes unanswered before people are told. A busy member can miss one.
-const PROBE_TOLERANCE: Duration = Duration::from_secs(10);
+impl MemberState {
+    /// All states, most urgent first.
+    pub const ALL: &[Self] = Self::VARIANTS;
 
-/// A maintenance entry that prevents Apelora from switching a server off.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PowerLock {
-    /// Who set it.
-    pub set_by: String,
-    /// Why the power lock was set.
+    /// Returns the state's stable, machine-readable name.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+
+    /// Parses the name of a member state. Returns `Unknown` if this version of Apelora does not know the
+    /// name.
+    pub fn from_name(name: &str) -> Self {
+        name.parse().unwrap_or(Self::Unknown)
+    }
+}
+
+impl Serialize for MemberState {
+    fn serialize<S: serde::Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
+        s.serialize_str(self.as_str())
+    }
+}
+
+impl<'de> Deserialize<'de> for MemberState {
+    fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
+        Ok(Self::from_name(&std::borrow::Cow::<'de, str>::deserialize(d)?))
+    }
+}
+
+/// A human-readable summary of a member's state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Condition {
+    /// The member's state.
+    pub state: MemberState,
+    /// Whether the state lasts until a person acts.
+    pub needs_person: bool,
+    /// Whether the member will be switched off automatically soon.
+    #[serde(default)]
+    pub will_be_switched_off: bool,
+    /// The stable name of the reason: a reason code or an obstacle to the restarts.
     pub reason: Option<String>,
-    /// When the power lock was set, as Unix time.
-    pub since: Duration,
+    /// The full explanation in one sentence, without the member's name and the final period.
+    pub sentence: String,
+    /// The sentence without the state's name in capitals, if it begins with that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unlabelled: Option<String>,
+    /// The sentence without that name, the command that confirms, and a person's power lock, whose reason is user text.
+    ///
+    /// It is `None` if the leader's version is too old.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub brief: Option<String>,
 }
 
-/// Everything that the leader knows about one member.
-#[derive(Clone, Copy, Debug)]
-pub struct Situation<'a> {
-    /// The input of the latest decision.
-    pub world: &'a World,
-    /// The part of `world` that describes this member.
-    pub facts: &'a MemberFacts,
-    /// The decision about this member.
-    pub verdict: &'a Verdict,
-    /// The member's stored row.
-    pub row: Option<&'a MemberRow>,
-    /// How long ago the decision was made. Ages in the other fields are relative to that time.
-    pub age: Duration,
-    /// How long ago the member's last heartbeat was, if known.
-    pub heartbeat: Option<Duration>,
-    /// What the leader has seen of the member's failures.
-    pub absence: Absence,
-    /// For how long something has stood in the way of its restarts without a break.
-    pub blocked_for: Option<Duration>,
-    /// The record status of the member's power-off, if one is in progress.
-    pub power_off: Option<RecordStatus>,
-    /// Why the member's latest power-off ended without a proof.
-    pub last_failure: Option<ReasonCode>,
-    /// Whether that power-off is repeated, and with what prospects.
-    pub retries: Retries,
-    /// Why the member's instances may not be restarted elsewhere now.
-    pub obstacle: Option<&'a Obstacle>,
-    /// The member's instances.
-    pub instances: &'a [InstanceStatus],
-    /// The latest reading of the member's BMC.
-    pub check: Option<&'a CheckStatus>,
-    /// The power lock, if its details are known.
-    pub lock: Option<&'a PowerLock>,
-    /// Whether the worker is in a dry run.
-    pub dry_run: bool,
-    /// The program that runs the cluster.
-    pub product: Product,
-    /// The current time, as Unix time.
-    pub now: Duration,
-}
-
-impl Situation<'_> {
-    /// Summarizes the member's state.
-    pub fn condition(&self) -> Condition {
-        let mut condition = self.with_end_of_wait(self.describe_server());
-        if self.row.is_some_and(|row| row.double_run.is_some()) {
-            if condition.state == MemberState::Healthy {
-                condition = Condition::new(MemberState::Healthy, "running".to_owned());
-            }
-            condition = condition
-                .with_clause("DANGER: it may still run instances that were moved away")
-                .with_needs_person(true);
-        }
-        let is_proven_off =
-            matches!(condition.state, MemberState::ProvenOff | MemberState::RestartingElsewhere);
-        if let Some(clause) = describe_instances_in_need(self.instances).filter(|_| !is_proven_off) {
-            condition = condition.with_clause(&clause).with_needs_person(true);
-        }
-        if condition.state == MemberState::NotProvenOff {
-            let labelled = format!("NOT PROVEN OFF, {}", condition.sentence);
-            condition.unlabelled = Some(std::mem::replace(&mut condition.sentence, labelled));
-        }
-        condition
-    }
-
-    fn describe_server(&self) -> Condition {
-        let proof = self.row.and_then(|row| row.proof.as_ref()).filter(|_| self.facts.proof.is_some());
-        match (&self.facts.status, proof) {
-            _ if self.power_off == Some(RecordStatus::Sent) => Condition::new(
-                MemberState::BeingSwitchedOff,
-                "being switched off: the power-off was sent, and its BMC does not read Off yet".to_owned(),
-            ),
-            (Some(status), _) if status.is_alive() => self.describe_running(status),
-            (status, Some(proof)) if status.is_some() || !self.world.view.readable => {
-                self.describe_proven_off(proof)
-            }
-            (None, _) if !self.world.view.readable => {
-                let sentence = "not known: the cluster's member list cannot be read".to_owned();
-                let unknown = Condition::new(MemberState::Unknown, sentence).with_needs_person(true);
-                unknown.with_reason(ReasonCode::ViewUnreadable.as_str())
-            }
-            (None, _) => Condition::new(
-                MemberState::NotAMember,
-                "not a member of the cluster, although the BMC map names it".to_owned(),
-            ),
-            (Some(ListedStatus::Moved(moved)), _) => self.describe_evacuated(*moved),
-            (Some(ListedStatus::Offline), _) => self.describe_silent(),
-            (Some(other), _) => {
-                let name = other.as_str().escape_debug();
-                let sentence = format!(
-                    "the cluster reports it as \"{name}\", which this version does not know; it is not switched off"
-                );
-                Condition::new(MemberState::Unknown, sentence).with_needs_person(true)
-            }
+impl Condition {
+    /// Creates a condition that needs no person.
+    pub fn new(state: MemberState, sentence: String) -> Self {
+        let will_be_switched_off = state == MemberState::BeingSwitchedOff;
+        let brief = Some(sentence.clone());
+        Self {
+            state,
+            needs_person: false,
+            will_be_switched_off,
+            reason: None,
+            sentence,
+            unlabelled: None,
+            brief,
         }
     }
 
-    fn describe_running(&self, status: &ListedStatus) -> Condition {
-        let name = &self.facts.name;
-        if self.facts.power_locked {
-            return self.with_lock(Condition::new(MemberState::Locked, "running".to_owned()));
-        }
-        let unprotected = |reason: ReasonCode, cause: String| {
-            let unprotected = Condition::new(MemberState::Unprotected, format!("running, but {cause}"));
-            unprotected.with_needs_person(true).with_reason(reason.as_str())
-        };
-        let without_bmc = |reason: ReasonCode, cause: String| match self.is_protected_by_lease() {
-            true => unprotected(reason, cause).with_clause("only its network lease protects it"),
-            false => unprotected(reason, cause),
-        };
-        if self.facts.mapped && self.facts.hardware == HardwareMatch::Different {
-            let own_uuid = self.row.and_then(|row| row.hardware);
-            let uuid_note =
-                own_uuid.map(|uuid| format!(" (its own hardware UUID is {uuid})")).unwrap_or_default();
-            let cause =
-                format!("its BMC belongs to another server{uuid_note}: correct its entry in the BMC map");
-            return without_bmc(ReasonCode::HardwareMismatch, cause);
-        }
-        if self.facts.distrusted {
-            let cause = format!(
-                "its BMC may belong to another server and is not trusted: correct cables, address or UUID, then \
-                 `apelora bmc trust {}`",
-                shell_quote(name)
-            );
-            return without_bmc(ReasonCode::Distrusted, cause);
-        }
-        let state = self.world.view.healing;
-        if (self.facts.mapped || self.facts.network_lease.is_some()) && state != Healing::Off {
-            let cause = format!("if it fails, nothing restarts: {}", Obstacle::Healing(state));
-            return unprotected(ReasonCode::IncusHealingOn, cause);
-        }
-        let check_error = self.check.and_then(|check| check.reason.as_ref()?.known());
-        if let Some((reason, cause)) =
-            check_error.and_then(|reason| Some((reason, persistent_reason_text(reason)?)))
-        {
-            let cause = format!(
-                "if it fails, it cannot be switched off: {cause}. On the worker's host, `apelora bmc check {}` says more",
-                shell_quote(name)
-            );
-            return without_bmc(reason, cause);
-        }
-        if self.facts.disable_power_off {
-            let cause =
-                "if it fails, it is not switched off: its node has `disable_power_off` set".to_owned();
-            return unprotected(ReasonCode::PowerOffDisabled, cause).with_needs_person(false);
-        }
-        let sentence = match status {
-            ListedStatus::Blocked => {
-                format!("healthy; another member has a newer version of {}", self.product.name())
-            }
-            _ => "healthy".to_owned(),
-        };
-        Condition::new(MemberState::Healthy, sentence)
+    /// Adds a clause that the brief form lacks, and so does everything after it.
+    pub fn with_aside(self, clause: &str) -> Self {
+        Self { sentence: format!("{}; {clause}", self.sentence), ..self }
     }
 
-    fn describe_evacuated(&self, moved: EvacuationStatus) -> Condition {
-        if let Some(silent_for) = self.facts.silent_for.filter(|time| *time >= PROBE_TOLERANCE) {
-            let is_booting =
-                self.facts.boot_left.is_some() && self.row.is_some_and(|row| !row.boot.was_off());
-            let (time, status) = (format_duration(silent_for + self.age), ListedStatus::Moved(moved));
-            let silent = format!("silent for {time} while the cluster lists it as {}", status.as_str());
-            let silent =
-                Condition::new(MemberState::Silent, silent).with_reason(ReasonCode::NotOffline.as_str());
-            let has_power = self.absence.reads_on_for.is_some_and(|age| age < silent_for + self.age);
-            return self.with_lock(match self.verdict.action {
-                _ if is_booting => silent.with_clause("its power has come back, so it may be booting"),
-                _ if has_power && self.has_waiting_instances() => silent
-                    .with_clause(
-                        "its BMC reads On, and Apelora never switches such a member off. If it hangs, switch it off by \
-                         hand: its instances then restart elsewhere",
-                    )
-                    .with_needs_person(true),
-                Action::Watch => {
-                    silent.with_clause("it counts as off once its BMC has read Off for a minute")
-                }
-                _ => self.with_confirmation(silent),
-            });
-        }
-        let sentence = match moved {
-            EvacuationStatus::Evacuated => "evacuated: its instances were moved away on purpose",
-            EvacuationStatus::Evacuating => "being evacuated: its instances are moved away on purpose",
-            EvacuationStatus::Restoring => "coming back: its instances are moved back to it",
-        };
-        self.with_lock(Condition::new(MemberState::Evacuated, sentence.to_owned()))
+    /// Adds a clause.
+    pub fn with_clause(self, clause: &str) -> Self {
+        let is_whole = self.brief.as_ref() == Some(&self.sentence);
+        let longer = self.with_aside(clause);
+        Self { brief: if is_whole { Some(longer.sentence.clone()) } else { longer.brief }, ..longer }
     }
 
-    fn describe_silent(&self) -> Condition {
-        let offline_for = self.facts.offline_for.unwrap_or_default() + self.age;
-        let late_left = self.facts.late_left().unwrap_or_default().saturating_sub(self.age);
-        let left = self.world.fence_after.saturating_sub(offline_for).max(late_left);
-        let silent_for = self.silent_for();
-        let silent = format!("silent for {}", format_duration(silent_for));
-        if self.facts.power_locked {
-            let locked = self.with_lock(Condition::new(MemberState::Locked, silent));
-            return locked.with_reason(ReasonCode::PowerLocked.as_str());
-        }
-        // A reading of On ends a proof at once, and the decision follows only in the next pass.
-        let boot_left =
-            if self.facts.proof.is_some() { self.absence.boot_left } else { self.facts.boot_wait() };
-        if let Some(boot_left) = boot_left.filter(|left| !left.is_zero()) {
-            return self.describe_booting(boot_left, silent_for);
-        }
-        if let Some(condition) = self.describe_bar(&silent, left) {
-            return condition;
-        }
-        let refusals = || {
-            // A BMC that belongs to another server is the most important reason.
-            let mismatch = (self.facts.mapped && self.facts.hardware == HardwareMatch::Different)
-                .then_some(ReasonCode::HardwareMismatch);
-            let distrusted = self.facts.distrusted.then_some(ReasonCode::Distrusted);
-            let dry_run = self.dry_run.then_some(ReasonCode::DryRun);
-            let unknown = self.facts.unknown_proof.then_some(ReasonCode::UnknownProof);
-            let first = mismatch.into_iter().chain(distrusted).chain(unknown).chain(dry_run);
-            first.chain(self.verdict.findings.iter().filter_map(|finding| finding.refusal))
-        };
-        let failed_check = self.check.and_then(|check| check.reason.as_ref()?.known());
-        let blocker = refusals()
-            // Prefer the reason why the last power-off failed: it is more informative than
-            // `PoweredOffRecently`.
-            .filter(|reason| *reason != ReasonCode::PoweredOffRecently || self.last_failure.is_none())
-            .chain(self.last_failure)
-            .chain(failed_check.filter(|_| !left.is_zero()))
-            .filter(|reason| self.retries != Retries::Hopeful || !reason.is_refused_request())
-            .find_map(|reason| match (reason, self.retries) {
-                (ReasonCode::PermitExpired, Retries::Failing) => Some((
-                    reason,
-                    "the power-off keeps missing its time limit, because something answers too slowly",
-                )),
-                _ => Some((reason, persistent_reason_text(reason)?)),
-            });
-        let still_runs =
-            self.verdict.findings.iter().find(|finding| finding.refusal == Some(ReasonCode::StillRuns));
-        if let Some((life, &MeasuredValue::Time { limit, .. })) =
-            self.facts.life.zip(still_runs.map(|f| &f.measured))
-        {
-            return self.describe_still_running(life, (offline_for, limit), blocker.is_some());
-        }
-        if let Some((ReasonCode::NothingToRestart, cause)) = blocker {
-            return Self::describe_stranded(&silent, cause, left);
-        }
-        // The pass at the end of the grace period has no probes, which would show a member that has just come back.
-        let may_agree_soon = matches!(blocker, Some((ReasonCode::ViewDisagrees, _)))
-            && offline_for < self.world.fence_after + PROBE_TOLERANCE;
-        if !left.is_zero() || may_agree_soon {
-            return match blocker {
-                None => {
-                    let left =
-                        if left.as_secs() == 0 { "a moment".to_owned() } else { format_duration(left) };
-                    let sentence = format!("{silent}; it is switched off in {left} unless it comes back");
-                    Condition { will_be_switched_off: true, ..Condition::new(MemberState::Silent, sentence) }
-                }
-                Some((reason, cause)) => {
-                    let sentence = format!("{silent}, and it cannot be switched off: {cause}");
-                    Condition::new(MemberState::Silent, sentence).with_reason(reason.as_str())
-                }
-            };
-        }
-        if let Some((reason, cause)) = blocker {
-            let sentence = format!("{silent}: {cause}. {}", inspection_hint(reason));
-            let condition = Condition::new(MemberState::NotProvenOff, sentence).with_needs_person(true);
-            return self.with_confirmation(condition).with_reason(reason.as_str());
-        }
-        match refusals().find_map(|reason| Some((reason, transient_reason_text(reason)?))) {
-            Some((reason, cause)) if self.power_off.is_none() => {
-                let condition = Condition::new(MemberState::Silent, format!("{silent}; {cause}"));
-                let will_be_switched_off = failed_check.and_then(persistent_reason_text).is_none();
-                Condition { will_be_switched_off, ..condition.with_reason(reason.as_str()) }
-            }
-            _ => Condition::new(
-                MemberState::BeingSwitchedOff,
-                format!("{silent}; it is being switched off now"),
-            ),
-        }
+    /// Sets the stable name of the reason.
+    pub fn with_reason(self, reason: &str) -> Self {
+        Self { reason: Some(reason.to_owned()), ..self }
     }
 
-    /// Describes a member that is left on because nothing would restart. `left` is the rest of its grace period.
-    fn describe_stranded(silent: &str, cause: &str, left: Duration) -> Condition {
-        let condition = if left.is_zero() {
-            let sentence = format!(
-                "{silent}, and left on: {cause}. Look at the server and its network, and reboot it if it \
-                 hangs. If its instances only lack a target, make room on another server"
-            );
-            Condition::new(MemberState::NotProvenOff, sentence).with_needs_person(true)
-        } else {
-            Condition::new(MemberState::Silent, format!("{silent}, and left on: {cause}"))
-        };
-        condition.with_reason(ReasonCode::NothingToRestart.as_str())
+    /// Sets whether a person must act.
+    pub fn with_needs_person(self, needs_person: bool) -> Self {
+        Self { needs_person, ..self }
     }
 
-    /// `is_blocked` says that something else would forbid the power-off after the `limit`.
-    fn describe_still_running(
-        &self,
-        life: LastSignOfLife,
-        (offline_for, limit): (Duration, Duration),
-        is_blocked: bool,
-    ) -> Condition {
-        let product = self.product.name();
-        let sign = match life.sign {
-            SignOfLife::ReachesDatabase => {
-                format!("it still reaches the cluster's database, as {product} does while it stops")
-            }
-            SignOfLife::DaemonAway => format!("its kernel answers and only its {product} daemon is away"),
+    /// Describes a member whose state is out of date.
+    ///
+    /// `last` is the member's last known condition, and `age` is how old that condition is. Both are `None`
+    /// if no worker has ever checked the member.
+    pub fn outdated(last: Option<&Self>, age: Option<Duration>) -> Self {
+        let Some(age) = age else {
+            return Self::new(MemberState::Unknown, "not known: no worker has looked yet".to_owned());
         };
-        let outlook = if self.facts.stranded {
-            let past = if life.age < PROBE_TOLERANCE {
-                format!("but {sign}")
-            } else {
-                "and it has stopped answering".to_owned()
-            };
-            format!(
-                "{past}; it is left on, since no instance would restart elsewhere. Look at {product} on {}",
-                self.facts.name
-            )
-        } else if life.age < PROBE_TOLERANCE {
-            let (name, left) = (&self.facts.name, format_duration(limit.saturating_sub(offline_for)));
-            let then = if is_blocked { "" } else { ", and then switched off" };
-            format!(
-                "but {sign}; it is left on for {left} more{then}. Look at {product} on {name}; for longer work: \
-                 `apelora member work start {}`",
-                shell_quote(name)
-            )
-        } else {
-            let (ago, left) =
-                (life.age + self.age, self.world.fence_after.saturating_sub(life.age + self.age));
-            format!(
-                "and it stopped answering {} ago; it is left on for {} more",
-                format_duration(ago),
-                format_duration(left)
-            )
-        };
-        let sentence = format!("Offline for {}, {outlook}", format_duration(offline_for));
-        Condition::new(MemberState::Silent, sentence)
-            .with_needs_person(true)
-            .with_reason(ReasonCode::StillRuns.as_str())
-    }
-
-    fn describe_booting(&self, boot_left: Duration, silent_for: Duration) -> Condition {
-        let left = boot_left.saturating_sub(self.age);
-        let left_text = format_duration(left);
-        let until = time_of_day(self.now + left);
-        let summary = match self.row.map(|row| row.boot) {
-            Some(Boot::Awaited) if self.facts.network_lease.is_some_and(|bar| bar.boot_left.is_some()) => {
-                format!(
-                    "booting, or still off: the whole cluster was down; it is not cut off for {left_text} more (until {until})"
-                )
-            }
-            Some(Boot::Awaited) => format!(
-                "booting, or still off: the whole cluster was down; it is not switched off until {left_text} after its \
-                 power is back"
-            ),
-            Some(Boot::Since(ago)) => format!(
-                "booting, or hanging: its power came back {} ago; it is not switched off for {left_text} more (until \
-                 {until})",
-                format_duration(ago + self.age),
-            ),
-            // The event that started the boot is not stored yet.
-            _ => format!("booting, or hanging; it is not switched off for {left_text} more (until {until})"),
-        };
-        let waiting = if self.has_waiting_instances() {
-            format!(". Its instances have been down for {}", format_duration(silent_for))
-        } else {
-            String::new()
-        };
-        let is_awaited = self.row.is_some_and(|row| row.boot == Boot::Awaited);
-        let dark = if is_awaited && self.facts.network_lease.is_some() { " or stays dark" } else { "" };
-        let sentence = format!(
-            "{summary}{waiting}. If it hangs{dark}: `apelora member end-boot {}`",
-            shell_quote(self.facts.name.as_str())
+        let unknown = Self::new(
+            MemberState::Unknown,
+            format!("not known: nobody has looked for {}", format_duration(age)),
         );
-        Condition::new(MemberState::Booting, sentence).with_reason(ReasonCode::Booting.as_str())
+        let Some(last) = last else { return unknown };
+        let brief = last.brief.as_ref().map(|brief| format!("{}; before that: {brief}", unknown.sentence));
+        let unknown = unknown.with_aside(&format!("before that: {}", last.sentence));
+        Self { brief: brief.or(unknown.brief), needs_person: last.needs_person, ..unknown }
     }
 
-    /// Whether instances are down for as long as the member is.
-    fn has_waiting_instances(&self) -> bool {
-        let is_stopped =
-            |instance: &InstanceStatus| instance.activity == Some(OpenEnum::Known(Activity::Stopped));
-        self.instances.iter().any(|instance| instance.plan != PlanKind::Move && !is_stopped(instance))
+    /// Describes a member that a person has just confirmed to be off. No worker has processed the
+    /// confirmation yet.
+    pub fn just_confirmed(age: Duration) -> Self {
+        let ago = format_duration(age);
+        let sentence =
+            format!("confirmed off by a person {ago} ago; its instances restart once a worker has seen that");
+        Self::new(MemberState::ProvenOff, sentence)
     }
 
-    fn has_open_restarts(&self) -> bool {
-        !RestartSummary::from_instances(self.instances).is_finished()
+    /// Builds a fallback condition from the text of a verdict. The fallback is needed if the leader runs an
+    /// older version that does not publish conditions.
+    pub fn from_verdict(sentence: &str) -> Self {
+        Self::new(MemberState::Unknown, sentence.trim_end_matches('.').to_owned())
     }
 
-    /// The age of the member's shutdown lock, if that is its only power lock.
-    fn shutdown_age(&self) -> Option<Duration> {
-        self.row?.sole_shutdown_lock()
-    }
-
-    fn with_confirmation(&self, condition: Condition) -> Condition {
-        condition.with_aside(&format!(
-            "if it is off: `apelora member confirm-off {}`",
-            shell_quote(self.facts.name.as_str())
-        ))
-    }
-
-    /// Adds who set the member's power lock, why and when, if it has one.
-    fn with_lock(&self, condition: Condition) -> Condition {
-        if !self.facts.power_locked {
-            return condition;
-        }
-        if let Some(age) = self.shutdown_age() {
-            let ago = format_duration(age + self.age);
-            return condition.with_clause(&format!(
-                "it began a clean shutdown {ago} ago, and is not switched off until it has had time to boot"
-            ));
-        }
-        let Some(PowerLock { set_by: by, reason, since }) = self.lock else {
-            return condition.with_clause("it stays on: its node has a power lock");
-        };
-        let purpose = reason.as_ref().map(|reason| format!(" for \"{reason}\"")).unwrap_or_default();
-        let age = self.now.saturating_sub(*since);
-        let since = if age < Duration::from_secs(20 * 3_600) {
-            format!("since {}", time_of_day(*since))
-        } else {
-            format!("for {}", format_duration(age))
-        };
-        condition.with_aside(&format!("it stays on: locked by {by}{purpose} {since}"))
-    }
-
-    fn describe_proven_off(&self, proof: &ProofRow) -> Condition {
-        let ago = format_duration(proof.age + self.age);
-        let (verb, source) = proof.kind.rules().condition;
-        let off = format!("{verb} {ago} ago{source}");
-        let restarts = RestartSummary::from_instances(self.instances);
-        let progress = |state| {
-            let sentence = format!("{off}, {}", restarts.describe(&self.facts.name, proof.kind.is_cut_off()));
-            Condition::new(state, sentence).with_needs_person(restarts.needs_person())
-        };
-        let blocked = |cause: &str| {
-            Condition::new(MemberState::ProvenOff, format!("{off}, {}: {cause}", restarts.describe_waiting()))
-        };
-        if restarts.is_finished() {
-            progress(MemberState::ProvenOff)
-        } else if self.dry_run {
-            let condition = blocked("the worker is in a dry run and restarts nothing");
-            condition.with_needs_person(true).with_reason(ReasonCode::DryRun.as_str())
-        } else if let Some(obstacle) = self.obstacle {
-            let condition = blocked(&obstacle.clause(&self.facts.name));
-            condition
-                .with_needs_person(obstacle.needs_person() || restarts.needs_person())
-                .with_reason(obstacle.as_str())
-        } else {
-            progress(MemberState::RestartingElsewhere)
-        }
+    /// Describes a stored member that the cluster no longer lists.
+    pub fn removed() -> Self {
+        Self::new(MemberState::NotAMember, "not a member of the cluster any more".to_owned())
     }
 }
-
-/// Formats a Unix time as hours and minutes.
-fn time_of_day(at: Duration) -> String {
-    let minutes = at.as_secs() / 60 % 1_440;
-    format!("{:02}:{:02} UTC", minutes / 60, minutes % 60)
-}
-
-#[cfg(test)]
-mod tests;

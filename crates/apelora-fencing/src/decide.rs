@@ -123,12 +123,7 @@ pub fn decide(world: &World, limits: &Limits) -> Decision {
 }
 
 /// Evaluates every guard for one member.
-pub(crate) fn judge(
-    world: &World,
-    member: &MemberFacts,
-    counts: &MemberCounts<'_>,
-    limits: &Limits,
-) -> Verdict {
+pub fn judge(world: &World, member: &MemberFacts, counts: &MemberCounts<'_>, limits: &Limits) -> Verdict {
     let input = GuardInput { world, member, counts, limits };
     let findings = GUARDS.map(|(guard, evaluate)| {
         let (refusal, measured) = evaluate(&input);

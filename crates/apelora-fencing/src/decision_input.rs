@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::cluster_view::SignOfLife;
 use crate::cluster_view::{Healing, ListedStatus, NewConnection};
-use crate::event::SignOfLife;
 use crate::ids::MemberName;
 use crate::network_lease::BarFacts;
 use crate::proof_kind::ProofKind;
@@ -192,12 +192,12 @@ pub struct BmcPause {
 
 impl MemberFacts {
     /// How much longer it counts as booting before anything may be done: a bar, or else a power-off.
-    pub(crate) fn boot_wait(&self) -> Option<Duration> {
+    pub fn boot_wait(&self) -> Option<Duration> {
         self.network_lease.and_then(|bar| bar.boot_left).or(self.boot_left).filter(|left| !left.is_zero())
     }
 
     /// How much longer its port may be late after an outage of all; `None` while the network lease is off.
-    pub(crate) fn late_left(&self) -> Option<Duration> {
+    pub fn late_left(&self) -> Option<Duration> {
         self.network_lease?.late_left
     }
 

@@ -3,12 +3,10 @@
 //! The forecast has no rules of its own: it shows the real guards a world in which the member has failed. The
 //! restart plan of the member's instances is in their [`InstanceStatus`](crate::status::InstanceStatus).
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
 
-use crate::{BootTime, MemberName, OpenEnum, ProofKind, ReasonCode, Recovery, Supervisor};
+use crate::{OpenEnum, ProofKind, ReasonCode};
 
 /// What would happen if a member failed now. With a proof and without doubts, it would be recovered.
 ///
@@ -69,13 +67,4 @@ pub enum Doubt {
 impl Doubt {
     /// All doubts.
     pub const ALL: &[Self] = Self::VARIANTS;
-}
-
-impl Recovery {
-    /// Returns the forecast for each member that runs.
-    pub fn forecasts(&self, now: BootTime, supervisor: &Supervisor) -> BTreeMap<MemberName, Forecast> {
-        supervisor.forecasts(now, self.is_restarting(supervisor), |member| {
-            (self.inventory_doubt(now, supervisor, member), self.is_room_assumed(member))
-        })
-    }
 }

@@ -166,14 +166,17 @@ impl fmt::Display for MeasuredValue {
 }
 
 /// Cluster-wide member counts, computed once per decision.
-pub(crate) struct MemberCounts<'a> {
-    pub(crate) offline: usize,
-    pub(crate) total: usize,
+pub struct MemberCounts<'a> {
+    /// The members that count as Offline.
+    pub offline: usize,
+    /// The listed members.
+    pub total: usize,
     dead_domains: BTreeSet<&'a str>,
 }
 
 impl<'a> MemberCounts<'a> {
-    pub(crate) fn new(world: &'a World) -> Self {
+    /// Counts the members of `world`.
+    pub fn new(world: &'a World) -> Self {
         let listed = || world.members.iter().filter_map(|m| m.status.as_ref().map(|s| (m, s)));
         Self {
             offline: listed().filter(|(_, s)| s.counts_offline()).count(),
@@ -187,7 +190,7 @@ impl<'a> MemberCounts<'a> {
     /// Whether the cluster has exactly two members.
     ///
     /// If one of them fails, no other member can confirm the failure.
-    pub(crate) const fn is_pair(&self) -> bool {
+    pub const fn is_pair(&self) -> bool {
         self.total == 2
     }
 }

@@ -124,7 +124,7 @@ pub struct ClusterId(pub String);
 #[serde(transparent)]
 pub struct Incarnation(pub u64);
 
-/// A request number that links an [`Effect`](crate::Effect) to its result. A supervisor never reuses a
+/// A request number that links an effect to its result. A supervisor never reuses a
 /// number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);

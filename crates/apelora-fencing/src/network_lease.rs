@@ -11,14 +11,14 @@ use crate::decision_input::ms;
 use crate::{MemberName, OpenEnum, ReasonCode};
 
 /// How long a silent member is left alone after an outage of all. Spanning tree or a stack's second switch take that long.
-pub(crate) const LATE_PORT_TIME: Duration = Duration::from_secs(120);
+pub const LATE_PORT_TIME: Duration = Duration::from_secs(120);
 
 /// What a pass knows about the network lease while it is switched on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseInput {
     /// Whether all workers and servers know the proof `cut-off`.
     pub is_known_to_all: bool,
-    /// From [`crate::Recovery::cut_off_plans`]. A member is missing while it has no plan.
+    /// From `Recovery::cut_off_plans`. A member is missing while it has no plan.
     pub plans: BTreeMap<MemberName, CutOffPlan>,
 }
 
@@ -92,7 +92,7 @@ pub struct BarFacts {
 
 impl BarFacts {
     /// Why a bar that has been sent gives no proof, although the promises have run out.
-    pub(crate) const fn objection_to_proof(&self) -> Option<ReasonCode> {
+    pub const fn objection_to_proof(&self) -> Option<ReasonCode> {
         match self {
             Self { is_known_to_all: false, .. } => Some(ReasonCode::OlderProgram),
             Self { has_outlived_lease: true, .. } => Some(ReasonCode::OutlivedLease),

@@ -316,7 +316,8 @@ pub struct PermitRequest {
 }
 
 impl PermitRequest {
-    pub(crate) const fn new(record: RecordId, map: MapSha, until: BootTime) -> Self {
+    /// Creates the request. `clippy.toml` keeps this to the supervisor.
+    pub const fn new(record: RecordId, map: MapSha, until: BootTime) -> Self {
         Self { record, map, until }
     }
 

@@ -1,7 +1,7 @@
 //! Plans which instances of a failed member are restarted, and where.
 //!
 //! This module only computes the plan, which is also shown as a preview while the member is healthy.
-//! [`crate::Recovery`] carries it out. As in Incus, an instance's evacuation and boot settings determine
+//! The leader's `Recovery` carries it out. As in Incus, an instance's evacuation and boot settings determine
 //! whether it is restarted, and the cluster's scheduling rules determine where it may go.
 
 mod packing;
@@ -509,7 +509,7 @@ pub(crate) fn is_in_cluster_group(groups: &[String], wanted: &str) -> bool {
 }
 
 /// Partitions the indices of `instances` into groups that are connected by shared volumes.
-pub(crate) fn volume_groups(instances: &[&Instance]) -> Vec<Vec<usize>> {
+pub fn volume_groups(instances: &[&Instance]) -> Vec<Vec<usize>> {
     let mut alone = Vec::new();
     let mut groups: Vec<(BTreeSet<&String>, Vec<usize>)> = Vec::new();
     for (index, instance) in instances.iter().enumerate() {

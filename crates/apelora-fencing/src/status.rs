@@ -3,11 +3,8 @@
 //! The document is informational and affects no decision. Fields may be added, so readers ignore unknown
 //! fields. Ages are relative to the time at which the document was written.
 
-mod builder;
-
 use serde::{Deserialize, Serialize};
 
-pub use self::builder::{JudgedReading, PassNotes, StatusBuilder};
 use crate::bmc_map::Provider;
 use crate::condition::Condition;
 use crate::decide::Action;

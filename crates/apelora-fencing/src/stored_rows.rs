@@ -8,8 +8,8 @@ use strum::{EnumString, IntoStaticStr, VariantArray};
 use uuid::Uuid;
 
 use crate::bmc_map::MapSha;
+use crate::cluster_view::MemberReport;
 use crate::cluster_view::{ClusterView, HeartbeatTime};
-use crate::event::MemberReport;
 use crate::identity::{OwnUuid, SystemUuid};
 use crate::ids::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId};
 use crate::proof_kind::ProofKind;
@@ -157,7 +157,7 @@ impl ValveSign {
     }
 
     /// Adds `passed` to its age.
-    pub(crate) fn older_by(self, passed: Duration) -> Self {
+    pub fn older_by(self, passed: Duration) -> Self {
         Self { time: self.time + passed, ..self }
     }
 
@@ -382,7 +382,7 @@ impl StoredState {
     /// Returns the storage leases recorded for `member`, except those named after another member's hardware.
     ///
     /// Truncated host names can be equal, so swapped host ids may show only in the UUID before them.
-    pub(crate) fn own_leases(&self, member: &MemberName) -> Vec<RecordedLease> {
+    pub fn own_leases(&self, member: &MemberName) -> Vec<RecordedLease> {
         let Some(own) = self.members.get(member) else { return Vec::new() };
         let others =
             self.members.values().filter_map(|row| row.hardware).filter(|uuid| Some(*uuid) != own.hardware);

@@ -47,5 +47,6 @@ impl Wait {
 }
 
 /// A member that fails this often within [`FLAPPING_TIME`] needs a person, although each failure has passed.
-pub(crate) const FLAPPING_FAILURES: usize = 3;
-pub(crate) const FLAPPING_TIME: Duration = Duration::from_secs(900);
+pub const FLAPPING_FAILURES: usize = 3;
+/// The time in which [`FLAPPING_FAILURES`] are counted.
+pub const FLAPPING_TIME: Duration = Duration::from_secs(900);

@@ -1,7 +1,7 @@
 //! Parses the failure scenarios ("nights") in `tests/nights` into plain data. The README there describes the
 //! format.
 //!
-//! Two players interpret the data: the tests of `apelora-fencing` in virtual time, and the tests of `apelora`
+//! Two players interpret the data: the tests of `apelora-leader` in virtual time, and the tests of `apelora`
 //! with real processes. Both judge the state of their site with [`Condition::mismatch`].
 
 #![allow(missing_docs, reason = "the phrase tables say what each variant means")]

@@ -1,4 +1,4 @@
-//! Tests the verdict on small, written-out clusters. The simulation of `apelora-fencing` tests its promises.
+//! Tests the verdict on small, written-out clusters. The simulation of `apelora-leader` tests its promises.
 
 mod documented_codes;
 mod first_glance;

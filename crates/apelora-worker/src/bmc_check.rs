@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::{Access, BmcMap, CipherSuite, MapEntry, Provider};
-use apelora_fencing::event::{BmcError, SessionMode, Target};
 use apelora_fencing::identity::{ByteOrder, IdentityMatch, RawIdentity};
 use apelora_fencing::proof::{PowerState, Reported};
 use apelora_fencing::status::Health;
 use apelora_fencing::time::millis;
 use apelora_fencing::{MemberName, ReasonCode, Ticket};
 use apelora_http::CertificateSummary;
+use apelora_leader::event::{BmcError, SessionMode, Target};
 use apelora_maintenance::json::format_iso;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};

@@ -1,6 +1,6 @@
 //! The worker: watches the cluster, switches off failed servers, and restarts their instances elsewhere.
 //!
-//! The state machine [`apelora_fencing::Supervisor`] makes all decisions; this crate does the I/O around it. The leader loop
+//! The state machine [`apelora_leader::Supervisor`] makes all decisions; this crate does the I/O around it. The leader loop
 //! passes events to the state machine and carries out its effects. All slow work runs in tasks with deadlines.
 //!
 //! Call [`bind`] to create a [`Worker`], then [`Worker::serve`] to run it.

@@ -1,12 +1,8 @@
-//! Sentence fragments that explain a [`ReasonCode`] or an [`Obstacle`] to operators.
+//! Sentence fragments that explain a [`ReasonCode`] to operators.
 //!
 //! Every new reason code must be added to [`persistent_reason_text`].
 
-use crate::cluster_view::ListedStatus;
-use crate::foreign_text::shell_quote;
-use crate::ids::MemberName;
 use crate::reason::ReasonCode;
-use crate::supervisor::Obstacle;
 
 /// Returns the text for `reason` if the problem persists until someone fixes it; otherwise `None`.
 pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> {
@@ -108,7 +104,7 @@ pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> 
 }
 
 /// What a person should check before confirming that the member is off.
-pub(super) const fn inspection_hint(reason: ReasonCode) -> &'static str {
+pub const fn inspection_hint(reason: ReasonCode) -> &'static str {
     match reason {
         ReasonCode::NotMinority | ReasonCode::FailureDomain => "Look at network and power first",
         ReasonCode::UnknownProof => "Upgrade the worker, or look at the server",
@@ -120,7 +116,7 @@ pub(super) const fn inspection_hint(reason: ReasonCode) -> &'static str {
 }
 
 /// Returns the text for `reason` if the problem is temporary; otherwise `None`.
-pub(super) const fn transient_reason_text(reason: ReasonCode) -> Option<&'static str> {
+pub const fn transient_reason_text(reason: ReasonCode) -> Option<&'static str> {
     Some(match reason {
         ReasonCode::AnotherInProgress => "another member is switched off first",
         ReasonCode::HistoryLost => {
@@ -136,54 +132,4 @@ pub(super) const fn transient_reason_text(reason: ReasonCode) -> Option<&'static
         | ReasonCode::MappingChanged => "switching it off is tried again in a moment",
         _ => return None,
     })
-}
-
-impl Obstacle {
-    /// Returns a stable, machine-readable name for this obstacle.
-    pub fn as_str(&self) -> &'static str {
-        self.into()
-    }
-
-    /// Explains what the restarts wait for, and what a person can do.
-    pub fn clause(&self, member: &MemberName) -> String {
-        let confirmation_helps = match self {
-            Self::Listed(status) => !status.is_alive(),
-            Self::NotWatched
-            | Self::MayBeSwapped(_)
-            | Self::WasAlive
-            | Self::BarUnconfirmed
-            | Self::BypassesValve => true,
-            _ => false,
-        };
-        if confirmation_helps {
-            format!("{self}. If it is off: `apelora member confirm-off {}`", shell_quote(member))
-        } else {
-            self.to_string()
-        }
-    }
-
-    /// Whether the obstacle lasts until a person acts.
-    pub const fn needs_person(&self) -> bool {
-        match self {
-            Self::Unreadable
-            | Self::NotListed
-            | Self::NotWatched
-            | Self::Healing(_)
-            | Self::InvalidMap
-            | Self::FellSilent(_)
-            | Self::MayBeSwapped(_)
-            | Self::Answers
-            | Self::BypassesValve
-            | Self::WasAlive => true,
-            Self::Listed(status) => {
-                !matches!(status, ListedStatus::Online | ListedStatus::Blocked | ListedStatus::Offline)
-            }
-            Self::NotLeading
-            | Self::NotProven
-            | Self::NotReadAgain
-            | Self::NetworkLease
-            | Self::BarUnconfirmed
-            | Self::StorageLease => false,
-        }
-    }
 }

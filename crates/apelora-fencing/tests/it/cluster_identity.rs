@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use apelora_fencing::BootTime;
+use apelora_fencing::cluster_view::MemberReport;
 use apelora_fencing::cluster_view::{ClusterView, ListedMember, ListedStatus};
-use apelora_fencing::event::MemberReport;
 use apelora_fencing::identity::OwnUuid;
 use apelora_fencing::ids::ClusterId;
 use apelora_fencing::stored_rows::{MemberRow, StoredState};

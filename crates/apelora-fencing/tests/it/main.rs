@@ -9,11 +9,11 @@
 )]
 
 mod cluster_identity;
+#[allow(dead_code, reason = "shared with the tests of apelora-leader")]
 mod data;
 mod docs;
 
 mod guards;
 mod leases;
 mod monotone;
-mod protocol;
 mod replay;

@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
+use apelora_fencing::cluster_view::SignOfLife;
 use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
 use apelora_fencing::decide::{Action, decide};
 use apelora_fencing::decision_input::{BmcPause, LastSignOfLife, LeaseFacts, MemberFacts, ViewFacts, World};
-use apelora_fencing::event::SignOfLife;
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::reason::ReasonCode;
 use apelora_fencing::{Limits, MemberName};

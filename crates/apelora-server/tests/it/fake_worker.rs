@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use apelora_fencing::bmc_map::{MapSha, Provider};
 use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
-use apelora_fencing::condition::{Absence, Situation};
+use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::decide::Verdict;
 use apelora_fencing::decision_input::{LeaseFacts, MemberFacts, ViewFacts};
 use apelora_fencing::ids::{HolderId, Incarnation, RecordId};
@@ -16,7 +16,6 @@ use apelora_fencing::status::{
     CheckStatus, GuardStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus,
     PassStatus, SettingStatus, StatusDocument,
 };
-use apelora_fencing::supervisor::Retries;
 use apelora_fencing::write::{
     Check, CheckFinding, Evidence, EvidenceKind, FinalRecord, GuardValues, Intent, Means, Observation,
     ObservedMember, OnlineDetails, RecordOutcome,
@@ -187,6 +186,19 @@ pub(crate) fn world(members: &[(&str, &str)]) -> World {
     }
 }
 
+fn condition(facts: &MemberFacts, verdict: &Verdict) -> Condition {
+    let new = |state, sentence: &str| Condition::new(state, sentence.to_owned());
+    match (facts.offline_for, verdict.reasons().first()) {
+        (None, _) => new(MemberState::Healthy, "healthy"),
+        (Some(_), None) => {
+            new(MemberState::BeingSwitchedOff, "silent for 65 s; it is being switched off now")
+        }
+        (Some(_), Some(reason)) => new(MemberState::NotProvenOff, "silent for 65 s")
+            .with_needs_person(true)
+            .with_reason(reason.as_str()),
+    }
+}
+
 /// Returns the report that a worker would publish for the statuses in `members`.
 pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
     let world = world(members);
@@ -213,27 +225,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
             valve_gap: None,
             is_left_stopped: false,
         }];
-        let situation = Situation {
-            product: apelora_fencing::Product::Incus,
-            world: &world,
-            facts,
-            verdict: decision.verdict(&member.member).unwrap(),
-            row: None,
-            age: Duration::ZERO,
-            heartbeat: None,
-            power_off: None,
-            last_failure: None,
-            absence: Absence::default(),
-            blocked_for: None,
-            retries: Retries::None,
-            obstacle: None,
-            instances: &member.instances,
-            check: None,
-            lock: None,
-            dry_run: false,
-            now: Duration::ZERO,
-        };
-        member.condition = Some(situation.condition());
+        member.condition = Some(condition(facts, decision.verdict(&member.member).unwrap()));
     }
     let entry = |(name, _): &(&str, &str)| MappedStatus {
         member: MemberName::from(*name),

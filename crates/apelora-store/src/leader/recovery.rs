@@ -200,7 +200,7 @@ async fn store(tx: &mut LeaderTx<'_>, row: &RecoveryRow) -> Result<Option<Restar
 /// incarnation.
 ///
 /// Until such a proof exists, the worker needs the rows to avoid restarting an instance twice. The rows also
-/// show which instances were moved, in case the member turns out to be alive (apelora-fencing, `recovery`).
+/// show which instances were moved, in case the member turns out to be alive (apelora-leader, `recovery`).
 fn is_obsolete(before: DbTime) -> Cond {
     let column = |name: &'static str| Expr::col((RECOVERY, name));
     let later_proof = Query::select()

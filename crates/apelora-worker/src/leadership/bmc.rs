@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::MapEntry;
-use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::proof::{Reading, Reported, SendPermit, SendReport};
 use apelora_fencing::status::Health;
 use apelora_fencing::{Clock, Ticket};
+use apelora_leader::event::{BmcError, Target};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;

@@ -5,9 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::event::{BmcError, ReadDone, Target};
 use apelora_fencing::proof::{Reading, SendAnswer, SendPermit, SendReport};
 use apelora_fencing::{ReasonCode, Ticket};
+use apelora_leader::event::{BmcError, ReadDone, Target};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 

@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use apelora_fencing::network_lease::ValveGap;
-use apelora_fencing::recovery::{InstanceId, InstanceState, ListedInstance, Listing};
+use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::restart_plan::{Evacuate, GroupRule, Instance, PlacementGroup};
 use apelora_incus::{InstanceConfig, InstanceList, Pool};
+use apelora_leader::recovery::{InstanceState, ListedInstance, Listing};
 use tokio::time::Instant;
 
 pub(super) use self::reader::SharedCatalog;

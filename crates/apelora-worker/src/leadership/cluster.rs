@@ -5,13 +5,13 @@ use std::net::{IpAddr, UdpSocket};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use apelora_fencing::cluster_view::MemberReport;
 use apelora_fencing::cluster_view::{ClusterView, NewConnection, ViewError};
-use apelora_fencing::event::MemberReport;
 use apelora_fencing::ids::ClusterId;
-use apelora_fencing::recovery::{ListedInstance, Listing};
 use apelora_fencing::{BootTime, Clock, MemberName};
 use apelora_http::{Dial, Endpoint, Network};
 use apelora_incus::{Client, IncusError, View};
+use apelora_leader::recovery::{ListedInstance, Listing};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};

@@ -5,7 +5,6 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::condition::PowerLock;
 use apelora_fencing::proof::{PermitRequest, SendPermit};
 use apelora_fencing::recovery::{RecoveryRow, StoredRestart};
 use apelora_fencing::restart_plan::Instance;
@@ -13,6 +12,7 @@ use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::worker_report::WorkerReport;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Write};
 use apelora_fencing::{BootTime, Clock, Epoch, HolderId, MemberName};
+use apelora_leader::situation::PowerLock;
 use apelora_maintenance::Entry;
 use apelora_store::{CreatedNode, DatabaseSite, LeaderConfig, LeaderHandle, Store, StoredRecovery};
 use futures_util::FutureExt as _;

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use apelora_fencing::event::{Effect, ReadDone};
 use apelora_fencing::proof::{Reading, SendAnswer, SendReport};
-use apelora_fencing::recovery::{RecoveryEffect, RecoveryReport};
 use apelora_fencing::write::Write;
 use apelora_fencing::{BootTime, ReasonCode, Ticket};
+use apelora_leader::event::{Effect, ReadDone};
+use apelora_leader::recovery::{RecoveryEffect, RecoveryReport};
 use apelora_lease::Orders;
 
 use super::bmc_session::{SessionCommand, SessionHandle};

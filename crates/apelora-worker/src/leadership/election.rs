@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::event::StepDownCause;
 use apelora_fencing::time::millis;
 use apelora_fencing::{HolderId, MemberName};
+use apelora_leader::event::StepDownCause;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};

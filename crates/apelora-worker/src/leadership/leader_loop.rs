@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::MapSha;
-use apelora_fencing::event::EffectOutcome;
 use apelora_fencing::network_lease::LeaseInput;
-use apelora_fencing::outage::Sample;
 use apelora_fencing::proof::{SendPermit, SendReport};
-use apelora_fencing::recovery::{Notification, RecoveryEvent};
+use apelora_leader::event::EffectOutcome;
+use apelora_leader::recovery::{Notification, RecoveryEvent};
 
-use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
 use apelora_fencing::write::Committed;
-use apelora_fencing::{BootTime, Event, HolderId, MemberName, Recovery, Supervisor, Ticket};
+use apelora_fencing::{BootTime, HolderId, MemberName, Ticket};
+use apelora_leader::supervisor::{Leadership, SupervisorSettings};
+use apelora_leader::{Event, Recovery, Supervisor};
 use apelora_lease::Roster;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
@@ -220,7 +220,7 @@ impl LeaderLoop {
         {
             // This plans the restarts of all members, and the loop handles no event meanwhile.
             let status = self.reporter.status(&self.context, &self.supervisor, &self.recovery);
-            let sample = || Sample::take(now, &self.supervisor, &self.recovery);
+            let sample = || self.recovery.sample(now, &self.supervisor);
             self.publisher.publish(now, &status, self.recovery.is_loaded(), sample);
             let seconds = self.context.clock.boot().since(now).as_secs_f64();
             debug!(seconds, "the status document was built");

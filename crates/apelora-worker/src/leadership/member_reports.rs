@@ -5,10 +5,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::{ClusterView, ListedMember};
-use apelora_fencing::event::{MemberReport, SignOfLife};
+use apelora_fencing::cluster_view::{MemberReport, SignOfLife};
 use apelora_fencing::identity::OwnUuid;
-use apelora_fencing::{BootTime, Clock, MemberName, Supervisor};
+use apelora_fencing::{BootTime, Clock, MemberName};
 use apelora_incus::{Client, IncusError, RefusalKind};
+use apelora_leader::Supervisor;
 use futures_util::future::{BoxFuture, join_all};
 
 use super::cluster::{ClusterSource as _, IncusCluster};

@@ -1,11 +1,11 @@
 //! Messages that the leader's background tasks send to the leader loop.
 
-use apelora_fencing::event::{BmcError, ReadDone};
 use apelora_fencing::proof::{SendPermit, SendReport};
-use apelora_fencing::recovery::RecoveryEvent;
 use apelora_fencing::status::Health;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Write};
 use apelora_fencing::{BootTime, Ticket};
+use apelora_leader::event::{BmcError, ReadDone};
+use apelora_leader::recovery::RecoveryEvent;
 use apelora_lease::Round;
 use tokio::sync::mpsc;
 

@@ -1,7 +1,7 @@
 //! Leader election, and the work of the elected leader.
 //!
 //! [`election`] acquires the leader lease. [`leader_loop`] then drives the state machines
-//! [`apelora_fencing::Supervisor`] and [`apelora_fencing::Recovery`], and [`effects`] performs their I/O. The
+//! [`apelora_leader::Supervisor`] and [`apelora_leader::Recovery`], and [`effects`] performs their I/O. The
 //! external systems are behind the traits in [`bmc`], [`cluster`] and [`database`], so that tests can replace
 //! them.
 

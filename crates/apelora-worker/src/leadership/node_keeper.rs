@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::MapState;
-use apelora_fencing::event::Pass;
 use apelora_fencing::identity::OwnUuid;
 use apelora_fencing::write::CommitError;
 use apelora_fencing::{BootTime, MemberName};
+use apelora_leader::event::Pass;
 use tokio::sync::watch;
 
 use super::messages::LoopMessage;

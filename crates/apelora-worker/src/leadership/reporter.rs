@@ -6,17 +6,17 @@ use apelora_fencing::bmc_map::{MapSha, MapState, Provider};
 use apelora_fencing::cluster_view::{ClusterView, ListedStatus};
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::decision_input::HardwareMatch;
-use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::proof::{PowerState, Reported, SendReport};
+use apelora_leader::event::{BmcError, Target};
 
-use apelora_fencing::status::{Health, JudgedReading, StatusBuilder, StatusDocument};
+use apelora_fencing::status::{Health, StatusDocument};
 use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, CommitError, Committed, Intent, Means, RecordOutcome, Write,
 };
-use apelora_fencing::{
-    BootTime, Incarnation, MemberName, OpenEnum, ReasonCode, RecordId, Recovery, Supervisor,
-};
+use apelora_fencing::{BootTime, Incarnation, MemberName, OpenEnum, ReasonCode, RecordId};
+use apelora_leader::status_builder::{JudgedReading, StatusBuilder};
+use apelora_leader::{Recovery, Supervisor};
 
 use super::context::WorkerContext;
 use super::pass::PassReading;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use apelora_fencing::recovery::{Notification, RecoveryEvent};
 use apelora_incus::{HealingSetting, IncusError, Subscription};
+use apelora_leader::recovery::{Notification, RecoveryEvent};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{debug, info};
 

@@ -2,11 +2,11 @@
 
 use std::fmt;
 
-use apelora_fencing::event::StepDownCause;
 use apelora_fencing::proof::SendAnswer;
 use apelora_fencing::status::Health;
 use apelora_fencing::write::RecordOutcome;
 use apelora_fencing::{ReasonCode, RecordId};
+use apelora_leader::event::StepDownCause;
 
 use super::{Notice, StepDownReason};
 

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::event::BmcError;
+use apelora_leader::event::BmcError;
 
 /// An error after which a retry may succeed.
 pub(crate) fn transient_error(reason: ReasonCode, detail: impl Display) -> BmcError {

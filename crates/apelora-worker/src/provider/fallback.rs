@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::MapEntry;
-use apelora_fencing::event::{BmcError, SessionMode, Target};
 use apelora_fencing::identity::{ByteOrder, MappedIdentity, RawIdentity};
 use apelora_fencing::proof::Reported;
+use apelora_leader::event::{BmcError, SessionMode, Target};
 use tokio::time::{Instant, timeout_at};
 
 use super::error::{permanent_error, transient_error};

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::{Access, Address, CipherSuite};
-use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::identity::{MappedIdentity, RawIdentity};
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_ipmi::{
     Completion, Conversation, Credentials, CredentialsError, IpmiError, NotSent, SendReport, Suites, Timers,
 };
+use apelora_leader::event::{BmcError, Target};
 use tokio::net::lookup_host;
 use tokio::time::{Instant, timeout_at};
 

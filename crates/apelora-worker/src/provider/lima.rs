@@ -9,9 +9,9 @@ use std::io;
 use std::process::{ExitStatus, Stdio};
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::event::BmcError;
 use apelora_fencing::identity::RawIdentity;
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
+use apelora_leader::event::BmcError;
 use serde::Deserialize;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;

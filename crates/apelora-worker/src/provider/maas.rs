@@ -4,10 +4,10 @@ use std::fmt;
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::Access;
-use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::identity::RawIdentity;
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_http::CertificateSummary;
+use apelora_leader::event::{BmcError, Target};
 use apelora_maas::{Conversation, Endpoint, MaasError, NotSent, PowerOffAnswer, SendReport};
 use secrecy::{ExposeSecret as _, SecretString};
 use tokio::time::Instant;

@@ -1,7 +1,7 @@
 //! BMC providers: Redfish, IPMI, MAAS and, for labs, Lima.
 //!
 //! A provider opens a session, reads the server's identity and power state, sends the power-off, and closes
-//! the session. All decisions are made by `apelora-fencing`. All providers share two safeguards:
+//! the session. All decisions are made by `apelora-leader`. All providers share two safeguards:
 //!
 //! * [`ProviderSession::force_off`] checks the BMC reading, the permit and its expiry just before sending.
 //! * [`redact::Redactor`] removes secrets from error messages.
@@ -24,10 +24,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::{Access, MapEntry};
-use apelora_fencing::event::{BmcError, SessionMode, Target};
 use apelora_fencing::identity::MappedIdentity;
 use apelora_fencing::proof::{PowerState, Reading, Reported, SendPermit, SendReport, SessionId};
 use apelora_fencing::{BootTime, Clock, Limits, MemberName, ReasonCode};
+use apelora_leader::event::{BmcError, SessionMode, Target};
 use time::OffsetDateTime;
 use tokio::time::Instant;
 

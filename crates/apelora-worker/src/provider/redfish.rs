@@ -9,10 +9,10 @@ use std::time::Duration;
 use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::{Access, Address};
 use apelora_fencing::chassis::Firmware;
-use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::identity::{ByteOrder, MappedIdentity, RawIdentity};
 use apelora_fencing::proof::{Reported, SendAnswer};
 use apelora_http::CertificateSummary;
+use apelora_leader::event::{BmcError, Target};
 use apelora_redfish::{
     Conversation, Dial, Endpoint, Finding, NoReset, RedfishError, ReportedUuid, ResetAnswer, SendReport,
     SystemChoice, SystemPath, Trust,

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use apelora_fencing::MemberName;
-use apelora_fencing::recovery::{InstanceId, ListedInstance, Listing, OperationResult};
+use apelora_fencing::recovery::InstanceId;
 use apelora_incus::{Client, FailureCause, IncusError, OperationId, OperationOutcome, Problem, RefusalKind};
+use apelora_leader::recovery::{ListedInstance, Listing, OperationResult};
 use tokio::time::Instant;
 use tracing::warn;
 

@@ -1,4 +1,4 @@
-//! Carries out the effects of [`apelora_fencing::Recovery`], which makes all decisions about restarts.
+//! Carries out the effects of [`apelora_leader::Recovery`], which makes all decisions about restarts.
 //!
 //! Each effect becomes one task, and each task sends exactly one event back to the leader loop.
 
@@ -9,8 +9,8 @@ mod report;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::recovery::{RecoveryEffect, RecoveryEvent, RestartKey};
 use apelora_fencing::write::{CommitError, Write};
+use apelora_leader::recovery::{RecoveryEffect, RecoveryEvent, RestartKey};
 use tracing::{debug, warn};
 
 pub(crate) use self::capacity::CapacityReads;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use apelora_fencing::recovery::{InstanceId, RecoveryReport, RecoveryRow, RestartStep};
+use apelora_fencing::recovery::{InstanceId, RecoveryRow, RestartStep};
+use apelora_leader::recovery::RecoveryReport;
 
 use crate::leadership::WorkerContext;
 use crate::metrics::RestartOutcome;

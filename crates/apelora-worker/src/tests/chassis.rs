@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use apelora_fencing::event::SessionMode;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::{ReasonCode, Ticket};
 use apelora_lab::redfish::{RedfishFault, RedfishPower};
+use apelora_leader::event::SessionMode;
 use serde_json::{Value, json};
 
 use super::checks::{assert_failure, row};

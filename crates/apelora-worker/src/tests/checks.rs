@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::SecretName;
-use apelora_fencing::event::SessionMode;
 use apelora_fencing::identity::ByteOrder;
 use apelora_fencing::proof::PowerState;
 use apelora_lab::redfish::{CertificatePlan, Personality, RedfishBmc, TlsIdentity, Validity};
 use apelora_lab::{ipmi, redfish};
+use apelora_leader::event::SessionMode;
 use secrecy::SecretString;
 use serde_json::{Value, json};
 use time::OffsetDateTime;

@@ -11,20 +11,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::{BmcMap, MapState};
+use apelora_fencing::cluster_view::MemberReport;
 use apelora_fencing::cluster_view::{
     ClusterView, Healing, ListedMember, ListedStatus, NewConnection, SecondView,
 };
 use apelora_fencing::decision_input::BmcPause;
-use apelora_fencing::event::{EffectOutcome, MemberReport, Pass, ReadDone};
 use apelora_fencing::identity::{ByteOrder, MappedIdentity, OwnUuid, RawIdentity};
 use apelora_fencing::ids::HolderId;
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{PowerState, Reported, SendPermit, SendReport};
-use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
 use apelora_fencing::write::{FinalRecord, RecordOutcome};
-use apelora_fencing::{
-    BootTime, Clock, Effect, Event, Limits, MemberName, ReasonCode, RecordId, Supervisor, Ticket, Write,
-};
+use apelora_fencing::{BootTime, Clock, Limits, MemberName, ReasonCode, RecordId, Ticket, Write};
+use apelora_leader::event::{EffectOutcome, Pass, ReadDone};
+use apelora_leader::supervisor::{Leadership, SupervisorSettings};
+use apelora_leader::{Effect, Event, Supervisor};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, sleep_until};

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::{Access, MapEntry, MapSha};
-use apelora_fencing::event::{BmcError, SessionMode, Target};
 use apelora_fencing::identity::MappedIdentity;
 use apelora_fencing::proof::{PowerState, Reading, SendAnswer};
 use apelora_fencing::write::RecordOutcome;
 use apelora_fencing::{Clock as _, ReasonCode, Ticket};
+use apelora_leader::event::{BmcError, SessionMode, Target};
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::time::Instant;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::event::SessionMode;
 use apelora_fencing::proof::{PowerState, SendAnswer};
 use apelora_fencing::write::{EvidenceKind, RecordOutcome};
 use apelora_lab::https::{CertificatePlan, Handler, HttpReply, ReceivedRequest};
 use apelora_lab::maas::{Maas, MaasFault};
+use apelora_leader::event::SessionMode;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio::time::Instant;

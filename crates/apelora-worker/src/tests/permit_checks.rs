@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::BmcMap;
-use apelora_fencing::event::{SessionMode, Target};
 use apelora_fencing::proof::{Reading, SendAnswer, SendPermit, SendReport};
 use apelora_fencing::{BootTime, Clock, ReasonCode, Ticket};
 use apelora_lab::ipmi::{IpmiBmc, Suite};
+use apelora_leader::event::{SessionMode, Target};
 use serde_json::Value;
 
 use super::harness::{ManualClock, permit};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use apelora_fencing::event::{BmcError, SessionMode};
 use apelora_fencing::proof::Reported;
 use apelora_fencing::{ReasonCode, Ticket};
+use apelora_leader::event::{BmcError, SessionMode};
 use serde_json::{Value, json};
 
 use super::checks::{assert_failure, row};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use apelora_fencing::event::{BmcError, SessionMode};
 use apelora_fencing::proof::{PowerState, Reported};
 use apelora_fencing::{ReasonCode, Ticket};
 use apelora_lab::{ipmi, redfish};
+use apelora_leader::event::{BmcError, SessionMode};
 use serde_json::Value;
 use tokio::time::Instant;
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use apelora_fencing::event::BmcError;
 use apelora_fencing::{ReasonCode, Ticket};
 use apelora_lab::redfish::{
     CertificatePlan, FullResponse, Handler, HttpReply, ReceivedRequest, RedfishFault,
 };
+use apelora_leader::event::BmcError;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde_json::json;

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::BmcMap;
-use apelora_fencing::event::{SessionMode, Target};
 use apelora_lab::ipmi::{self, Account, Level};
 use apelora_lab::maas;
 use apelora_lab::power::Switch;
@@ -15,6 +14,7 @@ use apelora_lab::redfish::{
     CertificateAuthority, CertificatePlan, Handler, HttpsServer, ListenerHandle, Personality, RedfishBmc,
     TlsIdentity, TlsVersion,
 };
+use apelora_leader::event::{SessionMode, Target};
 use apelora_redfish::{Dial, Dialed, Dialing, Endpoint};
 use serde_json::{Value, json};
 use tempfile::TempDir;

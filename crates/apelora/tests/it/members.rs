@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use apelora_fencing::bmc_map::{MapSha, Provider};
 use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
-use apelora_fencing::condition::{Absence, Situation};
 use apelora_fencing::decide::Verdict;
 use apelora_fencing::decision_input::{LeaseFacts, MemberFacts, ViewFacts};
 use apelora_fencing::ids::{HolderId, Incarnation, RecordId};
@@ -16,11 +15,12 @@ use apelora_fencing::status::{
     PassStatus, PowerStatus, StatusDocument,
 };
 use apelora_fencing::stored_rows::BootSign;
-use apelora_fencing::supervisor::Retries;
 use apelora_fencing::write::{
     Check, CheckFinding, GuardValues, Intent, Means, Observation, ObservedMember, OnlineDetails,
 };
 use apelora_fencing::{BootTime, Clock, Limits, MemberName, World, Write, decide};
+use apelora_leader::situation::{Absence, Situation};
+use apelora_leader::supervisor::Retries;
 use apelora_store::{DatabaseUrl, LeaderConfig, LeaderHandle, Store, StoreConfig};
 use serde_json::{Value, json};
 

@@ -5,23 +5,25 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use apelora_fencing::cluster_view::MemberReport;
 use apelora_fencing::cluster_view::{
     ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, NewConnection,
     SecondView, ViewError,
 };
-use apelora_fencing::condition::PowerLock;
-use apelora_fencing::event::{BmcError, MemberReport, Target};
 use apelora_fencing::identity::RawIdentity;
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{
     PermitRequest, PowerState, Reading, Reported, SendAnswer, SendPermit, SendReport,
 };
-use apelora_fencing::recovery::{ListedInstance, Listing, RecoveryRow, RestartKey, StoredRestart};
+use apelora_fencing::recovery::{RecoveryRow, StoredRestart};
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Write};
 use apelora_fencing::{BootTime, Clock, Epoch, HolderId, Limits, MemberName, ReasonCode, Ticket};
 use apelora_incus::Client;
+use apelora_leader::event::{BmcError, Target};
+use apelora_leader::recovery::{ListedInstance, Listing, RestartKey};
+use apelora_leader::situation::PowerLock;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use apelora_fencing::Clock;
 use apelora_fencing::cluster_view::SecondView;
-use apelora_fencing::event::{MemberReport, SignOfLife};
+use apelora_fencing::cluster_view::{MemberReport, SignOfLife};
 use apelora_lab::incus::{ApiFault, ReportedUptime};
 use apelora_lab::site::Site;
 use tempfile::TempDir;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use apelora_fencing::bmc_map::{Access, ChassisChoice};
 use apelora_fencing::chassis::{self, ChassisReading, Firmware, JudgedPower};
-use apelora_fencing::event::{SessionMode, Target};
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::{Limits, ReasonCode};
+use apelora_leader::event::{SessionMode, Target};
 use apelora_redfish::{ChassisReport, Conversation, SystemReading};
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::Clock;
-use apelora_fencing::event::MemberReport;
+use apelora_fencing::cluster_view::MemberReport;
 use apelora_fencing::identity::OwnUuid;
 use apelora_lab::incus::{ReportedUptime, RequestFault};
 use tokio::time::{Instant, timeout};

@@ -1,0 +1,34 @@
+//! The leader's state machines. [`Supervisor`] proves a failed member off, and [`Recovery`] restarts its instances.
+//!
+//! Times, ids and everything read from outside are arguments, and the worker executes the [`Effect`]s.
+//! `docs/fencing.md` explains the protocol, and [`apelora_fencing`] defines the terms.
+
+mod bmc_drill;
+mod bmc_watch;
+mod build_decision_input;
+pub mod event;
+mod event_context;
+mod login_backoff;
+mod member_tracker;
+mod outage;
+mod power_off;
+mod read_session;
+pub mod recovery;
+pub mod situation;
+pub mod status_builder;
+pub mod supervisor;
+mod write_queue;
+
+pub use event::{Effect, Event};
+pub use recovery::Recovery;
+pub use supervisor::Supervisor;
+
+#[cfg(test)]
+#[cfg(feature = "simulation")]
+#[path = "../../apelora-fencing/tests/it/data.rs"]
+#[expect(dead_code, reason = "the integration tests use the rest")]
+mod data;
+#[cfg(test)]
+#[cfg(feature = "simulation")]
+#[path = "tests/exhaustive/mod.rs"]
+mod exhaustive;

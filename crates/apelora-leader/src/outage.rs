@@ -1,0 +1,77 @@
+//! Takes the samples from which outages are derived.
+
+use std::time::Duration;
+
+use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
+use apelora_fencing::outage::{LastAnswer, Liveness, MemberSample, Sample};
+use apelora_fencing::stored_rows::MemberColumns;
+use apelora_fencing::{BootTime, MemberName};
+
+use crate::{Recovery, Supervisor};
+
+/// Heartbeat ages are differences of whole seconds.
+const HEARTBEAT_PRECISION: Duration = Duration::from_secs(1);
+
+impl Recovery {
+    /// Takes a sample. Returns `None` unless the leader has a recent member list and knows the instances.
+    pub fn sample(&self, now: BootTime, supervisor: &Supervisor) -> Option<Sample> {
+        let view = supervisor.view().filter(|_| self.is_loaded())?;
+        if now.since(view.requested_at()) > supervisor.limits().lease_ttl {
+            return None;
+        }
+        let is_moving = |status: &ListedStatus| matches!(status, ListedStatus::Moved(moved) if *moved != EvacuationStatus::Evacuated);
+        let members = view.members().iter().map(|listed| member(now, supervisor, &listed.name));
+        Some(Sample {
+            members: members.collect(),
+            instances: self.instance_samples(now, supervisor),
+            is_evacuating: view.members().iter().any(|listed| is_moving(&listed.status)),
+        })
+    }
+}
+
+fn member(now: BootTime, supervisor: &Supervisor, name: &MemberName) -> MemberSample {
+    let member = supervisor.member(name);
+    let is_confirmed = member.proof().is_some_and(|proof| proof.kind.rules().is_persons_word);
+    MemberSample {
+        name: name.clone(),
+        liveness: liveness(now, supervisor, name),
+        is_planned: (member.is_evacuated() || member.row().is_some_and(MemberColumns::is_locked))
+            && !is_confirmed,
+        uptime: member.booted_at().map(|at| now.since(at)),
+    }
+}
+
+fn liveness(now: BootTime, supervisor: &Supervisor, name: &MemberName) -> Liveness {
+    let (member, limits) = (supervisor.member(name), supervisor.limits());
+    let silent_for = member.silent_since().map(|since| now.since(since));
+    let is_off = member.proof().is_some();
+    let (last_answer, is_away) = match member.status() {
+        _ if member.is_up() => {
+            return Liveness::Up(member.online_since().map(|since| now.since(since)).unwrap_or_default());
+        }
+        Some(ListedStatus::Offline) => {
+            let listed_ago = supervisor.view().map(|view| now.since(view.requested_at())).unwrap_or_default();
+            let heartbeat = member.listed().and_then(|listed| listed.heartbeat);
+            let last_answer = match (heartbeat, member.alive_at()) {
+                (Some(heartbeat), _) => {
+                    LastAnswer::Heartbeat(heartbeat.age + listed_ago + HEARTBEAT_PRECISION)
+                }
+                (None, Some(at)) => LastAnswer::Estimate(now.since(at) + 2 * limits.heartbeat_round),
+                (None, None) => LastAnswer::Unknown,
+            };
+            // Healthy members are listed as Offline for a moment after Incus' leader has changed.
+            (last_answer, silent_for.is_some() || member.absence(now).watched_for > limits.heartbeat_round)
+        }
+        Some(ListedStatus::Moved(_)) if member.answers() && !is_off => return Liveness::Up(Duration::ZERO),
+        Some(ListedStatus::Moved(_)) => {
+            let estimate = silent_for.map(|time| LastAnswer::Estimate(time + limits.pass_gap()));
+            // A busy member can miss one probe.
+            (estimate.unwrap_or(LastAnswer::Unknown), silent_for >= Some(limits.heartbeat_round))
+        }
+        _ => return Liveness::Doubtful,
+    };
+    match is_away || is_off {
+        true => Liveness::Away { last_answer, is_silent: is_off || silent_for.is_some() },
+        false => Liveness::Doubtful,
+    }
+}

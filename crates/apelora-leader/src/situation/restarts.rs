@@ -1,0 +1,164 @@
+//! Summarizes the restarts of a failed member's instances.
+
+use apelora_fencing::recovery::RestartStep;
+use apelora_fencing::restart_plan::PlanKind;
+use apelora_fencing::status::{Activity, InstanceStatus};
+use apelora_fencing::{MemberName, OpenEnum};
+
+/// Counts a failed member's instances by the state of their restart.
+#[derive(Debug, Default)]
+pub(super) struct RestartSummary<'a> {
+    /// The number of all its instances.
+    total: usize,
+    /// The number of instances that should be restarted on another member.
+    to_restart: usize,
+    /// The number of instances that have been restarted on another member.
+    restarted: usize,
+    /// The number of instances that were restarted, and are not seen running now.
+    ended_since: usize,
+    /// Instances that cannot run elsewhere.
+    cannot_move: usize,
+    /// Instances whose restart is not finished.
+    in_progress: usize,
+    /// `(instance name, reason)` for each unfinished restart that needs a person.
+    stuck: Vec<(&'a str, &'a str)>,
+    /// Instances that should run and cannot run elsewhere.
+    down: Vec<&'a str>,
+    given_up: Vec<&'a str>,
+}
+
+impl<'a> RestartSummary<'a> {
+    pub(super) fn from_instances(instances: &'a [InstanceStatus]) -> Self {
+        let mut restarts = Self { total: instances.len(), ..Self::default() };
+        for instance in instances {
+            restarts.add(instance);
+        }
+        restarts
+    }
+
+    fn add(&mut self, instance: &'a InstanceStatus) {
+        if instance.plan == PlanKind::Stay {
+            self.cannot_move += 1;
+            self.down.extend(instance.needs_person.then_some(instance.name.as_str()));
+            return;
+        }
+        let should_restart = instance.plan == PlanKind::Restart;
+        self.to_restart += usize::from(should_restart);
+        match instance.step.as_ref().and_then(OpenEnum::known) {
+            Some(RestartStep::Done)
+                if should_restart
+                    && instance.activity.as_ref().is_some_and(|it| *it != Activity::Running) =>
+            {
+                self.to_restart -= 1;
+                self.ended_since += 1;
+            }
+            Some(RestartStep::Done) => self.restarted += usize::from(should_restart),
+            Some(RestartStep::GaveUp | RestartStep::ProofLost) if instance.needs_person => {
+                self.given_up.push(&instance.name);
+            }
+            // Somebody else, or a later restart, has taken the instance over.
+            Some(RestartStep::GaveUp | RestartStep::ProofLost) => {
+                self.to_restart -= usize::from(should_restart);
+            }
+            _ => {
+                self.in_progress += 1;
+                self.stuck.extend(
+                    instance.needs_person.then_some((instance.name.as_str(), instance.sentence.as_str())),
+                );
+            }
+        }
+    }
+
+    /// Whether no restart is in progress.
+    pub(super) const fn is_finished(&self) -> bool {
+        self.in_progress == 0
+    }
+
+    /// Whether some instances stay down until a person acts.
+    pub(super) const fn needs_person(&self) -> bool {
+        !self.stuck.is_empty() || !self.down.is_empty() || !self.given_up.is_empty()
+    }
+
+    /// Describes the progress of the restarts. A member that is only cut off may be on already.
+    pub(super) fn describe(&self, member: &MemberName, is_cut_off: bool) -> String {
+        let mut parts = match (self.to_restart, self.cannot_move) {
+            (0, 0) if self.ended_since > 0 => Vec::new(),
+            (0, immovable) if self.ended_since > 0 => vec![format!("{immovable} cannot run elsewhere")],
+            (0, 0) => vec!["no instance has to run elsewhere".to_owned()],
+            (0, 1) => vec!["its instance cannot run elsewhere".to_owned()],
+            (0, immovable) => vec![format!("its {immovable} instances cannot run elsewhere")],
+            (_, 0) => vec![self.describe_count()],
+            (_, immovable) => vec![self.describe_count(), format!("{immovable} more cannot")],
+        };
+        match self.ended_since {
+            0 => {}
+            1 => parts.push("one instance was restarted and is not seen running now".to_owned()),
+            ended => parts.push(format!("{ended} instances were restarted and are not seen running now")),
+        }
+        if let Some((first, others)) = self.given_up.split_first() {
+            let were = if others.is_empty() { "was" } else { "were" };
+            parts.push(format!("{} {were} given up", with_others(first, others.len())));
+        }
+        if let Some(((first, cause), others)) = self.stuck.split_first() {
+            let wait = if others.is_empty() { "waits" } else { "wait" };
+            parts.push(format!("{} {wait}: {}", with_others(first, others.len()), clause(cause)));
+        }
+        let progress = parts.join(", ");
+        let down = match self.down.as_slice() {
+            [] => return progress,
+            [only] => format!("{only} is"),
+            [first, second] => format!("{first} and {second} are"),
+            [first, others @ ..] => format!("{} are", with_others(first, others.len())),
+        };
+        format!(
+            "{progress}; {down} down until {member} is {}",
+            if is_cut_off { "back" } else { "switched on" }
+        )
+    }
+
+    /// Describes the progress of the restarts, and adds that the remaining instances are waiting.
+    pub(super) fn describe_waiting(&self) -> String {
+        match (self.restarted, self.in_progress) {
+            (0, 1) => "but its instance waits".to_owned(),
+            (0, _) => "but its instances wait".to_owned(),
+            (_, 1) => format!("{}, one waits", self.describe_count()),
+            (_, left) => format!("{}, {left} wait", self.describe_count()),
+        }
+    }
+
+    fn describe_count(&self) -> String {
+        let has_others = self.total > self.to_restart;
+        match (self.restarted, self.to_restart) {
+            (1, 1) if has_others => "one instance runs elsewhere".to_owned(),
+            (all, to_restart) if all == to_restart && has_others => format!("{all} instances run elsewhere"),
+            (1, 1) => "its instance runs elsewhere".to_owned(),
+            (0, 1) => "its instance does not run yet".to_owned(),
+            (0, to_restart) => format!("none of its {to_restart} instances runs yet"),
+            (all, to_restart) if all == to_restart => format!("its {all} instances run elsewhere"),
+            (some, to_restart) => format!("{some} of {to_restart} instances run elsewhere"),
+        }
+    }
+}
+
+/// Names the instances that need a person although their member is not proven off; `None` if none does.
+pub(super) fn describe_instances_in_need(instances: &[InstanceStatus]) -> Option<String> {
+    let mut in_need = instances.iter().filter(|instance| instance.needs_person);
+    let (first, others) = (in_need.next()?, in_need.count());
+    let needs = if others == 0 { "needs" } else { "need" };
+    Some(format!("{} {needs} you: {}", with_others(&first.name, others), clause(&first.sentence)))
+}
+
+fn with_others(first: &str, others: usize) -> String {
+    match others {
+        0 => first.to_owned(),
+        1 => format!("{first} and one other"),
+        _ => format!("{first} and {others} others"),
+    }
+}
+
+/// Extracts the reason from a sentence such as `It waits. No other member has enough free memory for it.`
+fn clause(sentence: &str) -> String {
+    let cause = sentence.strip_prefix("It waits. ").unwrap_or(sentence).trim_end_matches('.');
+    let mut letters = cause.chars();
+    letters.next().map(|first| first.to_lowercase().chain(letters).collect()).unwrap_or_default()
+}

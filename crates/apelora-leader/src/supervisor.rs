@@ -1,0 +1,283 @@
+//! The supervisor runs the fencing protocol for as long as this worker is the leader.
+
+mod agents;
+mod boot;
+pub(crate) mod cut_off;
+mod dispatch;
+mod foresight;
+pub(crate) mod history;
+mod lease_status;
+mod member_view;
+mod outage;
+mod pass;
+mod pass_timing;
+mod readings;
+mod recovery_obstacle;
+mod shutdown;
+#[cfg(test)]
+#[cfg(feature = "simulation")]
+pub(crate) mod tests;
+mod valve_signs;
+mod wrong_server;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use apelora_fencing::bmc_map::{MapEntry, MapState, Provider};
+use apelora_fencing::cluster_view::{ClusterView, Healing, ListedStatus, MemberReport};
+use apelora_fencing::decide::Decision;
+use apelora_fencing::decision_input::World;
+use apelora_fencing::dry_run::OwnMode;
+use apelora_fencing::storage_lease::{LeaseConfig, LeaseWatch};
+use apelora_fencing::stored_rows::{MemberRow, StoredState};
+use apelora_fencing::{BootTime, Epoch, HolderId, Limits, MemberName, RecordId, Ticket};
+
+use self::agents::Agents;
+use crate::bmc_drill::Drill;
+use crate::login_backoff::LoginBackoff;
+use crate::member_tracker::MemberTracker;
+use crate::power_off::PowerOff;
+use crate::read_session::ReadSessions;
+use crate::write_queue::WriteQueue;
+
+pub use crate::power_off::retries::Retries;
+pub use member_view::MemberView;
+pub use recovery_obstacle::Obstacle;
+
+/// The supervisor's settings, apart from [`Limits`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct SupervisorSettings {
+    /// The cluster member that this worker runs on, if any.
+    pub own_host: Option<MemberName>,
+    /// Whether to skip cross-checking the member list with a second member (`APELORA_INCUS_SINGLE_VIEW`).
+    pub single_view: bool,
+    /// Whether a power-off requires that the member's hardware UUID was verified
+    /// (`APELORA_BMC_REQUIRE_VERIFIED`).
+    pub verified_only: bool,
+    /// Whether to refuse power-offs in a failure domain whose members are all Offline
+    /// (`APELORA_FAILURE_DOMAIN_RULE`).
+    pub failure_domain_rule: bool,
+    /// Whether the Lima provider for lab VMs may be used, and the network lease on any storage (`APELORA_BMC_ALLOW_LAB`).
+    pub allow_lab: bool,
+    /// `--dry-run`: make decisions and write audit rows, but never commit a permit or send a power-off.
+    pub dry_run: bool,
+    /// Whether to do the same until somebody has used `apelora enable` or `disable` (`APELORA_DRY_RUN`).
+    pub dry_run_setting: bool,
+    /// The configuration of the storage leases (`APELORA_SANLOCK_HOSTS`).
+    pub leases: LeaseConfig,
+    /// Whether to tell sanlock that a switched-off member is dead (`APELORA_SANLOCK_TAKEOVER`).
+    pub take_over_locks: bool,
+}
+
+impl SupervisorSettings {
+    /// Whether `entry` is `Some` and these settings allow its BMC protocol.
+    pub(crate) fn may_use(&self, entry: Option<&Arc<MapEntry>>) -> bool {
+        entry.is_some_and(|e| self.allow_lab || e.provider() != Provider::Lima)
+    }
+}
+
+/// The leader lease that this worker acquired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Leadership {
+    /// The epoch of this leader lease.
+    pub epoch: Epoch,
+    /// The id of this worker process.
+    pub holder: HolderId,
+    /// When the worker must stop acting: the leader lease's expiry minus the safety margin, on the local
+    /// clock.
+    pub deadline: BootTime,
+}
+
+/// The results of the latest pass.
+#[derive(Clone, Debug)]
+pub(crate) struct LatestPass {
+    view: Option<ClusterView>,
+    healing: Healing,
+    stored: StoredState,
+    map: MapState,
+    /// What the members reported about themselves. It is for the forecast only.
+    reports: BTreeMap<MemberName, MemberReport>,
+    world: Arc<World>,
+    decision: Arc<Decision>,
+    decided_at: BootTime,
+}
+
+/// Runs the fencing protocol for one term as leader.
+///
+/// Every election creates a new supervisor, so the members' Offline timers restart from zero with each new
+/// leader.
+#[derive(Clone, Debug)]
+pub struct Supervisor {
+    limits: Arc<Limits>,
+    settings: Arc<SupervisorSettings>,
+    leadership: Leadership,
+    /// The earliest time at which this leader may act: the time of its election plus `Limits::lease_margin`.
+    active_from: BootTime,
+    stepped_down: bool,
+    last_ticket: u64,
+    /// The pass whose result is awaited, and when it was requested.
+    awaited_pass: Option<(Ticket, BootTime)>,
+    next_pass_at: BootTime,
+    /// The last ticket issued before this leader's latest change to the rows that a pass reads. A pass with
+    /// this or an earlier ticket may have read outdated rows.
+    stale_passes: Ticket,
+    tracker: MemberTracker,
+    logins: LoginBackoff,
+    lease_watch: LeaseWatch,
+    agents: Agents,
+    writes: WriteQueue,
+    power_off: Option<PowerOff>,
+    sessions: ReadSessions,
+    drill: Drill,
+    /// The results of the latest pass. The `Arc` lets the exhaustive tests clone a supervisor cheaply.
+    latest: Option<Arc<LatestPass>>,
+    wake_at: Option<BootTime>,
+    /// When an early renewal of the leader lease was last requested.
+    renewal_requested_at: Option<BootTime>,
+}
+
+impl Supervisor {
+    /// Creates the supervisor for a worker that became the leader at `now`.
+    pub fn elected(
+        now: BootTime,
+        leadership: Leadership,
+        limits: Limits,
+        settings: SupervisorSettings,
+    ) -> Self {
+        let active_from = now + limits.lease_margin;
+        Self {
+            settings: Arc::new(settings),
+            leadership,
+            active_from,
+            stepped_down: false,
+            last_ticket: 0,
+            awaited_pass: None,
+            next_pass_at: now,
+            stale_passes: Ticket(0),
+            tracker: MemberTracker { latest_view_at: now, ..MemberTracker::default() },
+            logins: LoginBackoff::default(),
+            lease_watch: LeaseWatch::default(),
+            agents: Agents::default(),
+            writes: WriteQueue::default(),
+            power_off: None,
+            sessions: ReadSessions::default(),
+            drill: Drill { next_read_at: now + limits.drill_pause, ..Drill::default() },
+            latest: None,
+            wake_at: None,
+            renewal_requested_at: None,
+            limits: Arc::new(limits),
+        }
+    }
+
+    /// Whether this worker may still act as the leader.
+    pub(crate) fn is_leading(&self, now: BootTime) -> bool {
+        !self.stepped_down && now < self.leadership.deadline
+    }
+
+    /// Whether this leader switches nothing off and restarts nothing, by the switch that its latest pass has read.
+    pub fn is_dry_run(&self) -> bool {
+        self.is_dry_run_with(self.latest.as_ref().and_then(|latest| latest.stored.enabled))
+    }
+
+    pub(crate) fn is_dry_run_with(&self, enabled: Option<bool>) -> bool {
+        OwnMode::new(self.settings.dry_run, self.settings.dry_run_setting).is_dry_run(enabled)
+    }
+
+    /// The decision of the latest pass.
+    pub fn decision(&self) -> Option<&Decision> {
+        self.latest.as_ref().map(|l| &*l.decision)
+    }
+
+    /// The input of the latest decision.
+    pub fn world(&self) -> Option<&World> {
+        self.latest.as_ref().map(|l| &*l.world)
+    }
+
+    /// When the latest decision was made.
+    pub fn decided_at(&self) -> Option<BootTime> {
+        self.latest.as_ref().map(|l| l.decided_at)
+    }
+
+    /// When the latest readable member list was requested, or when this leader was elected.
+    pub const fn listed_at(&self) -> BootTime {
+        self.tracker.latest_view_at
+    }
+
+    /// The member and the record of the power-off in progress.
+    pub fn in_progress(&self) -> Option<(&MemberName, RecordId)> {
+        self.power_off.as_ref().map(|e| (&e.member, e.record))
+    }
+
+    /// Whether the latest pass has found the network lease switched on.
+    pub const fn has_network_lease(&self) -> bool {
+        self.agents.input.is_some()
+    }
+
+    /// Whether the power-off in progress is a bar.
+    pub fn is_barring(&self) -> bool {
+        self.power_off.as_ref().is_some_and(PowerOff::is_bar)
+    }
+
+    pub(crate) fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
+    pub(crate) fn settings(&self) -> &SupervisorSettings {
+        &self.settings
+    }
+
+    /// The member list of the latest pass.
+    pub(crate) fn view(&self) -> Option<&ClusterView> {
+        self.latest.as_ref()?.view.as_ref()
+    }
+
+    /// The rows that the latest pass has read.
+    pub(crate) fn stored(&self) -> Option<&StoredState> {
+        self.latest.as_ref().map(|latest| &latest.stored)
+    }
+
+    /// Returns one sentence for each lockspace whose leases are unusable, or whose locks cannot be taken over.
+    pub fn lease_problems(&self) -> Vec<String> {
+        // Leases are observed only together with the member list.
+        let Some(view) = self.view() else { return Vec::new() };
+        let names = view.members().iter().map(|listed| &listed.name);
+        let running: Vec<_> = names.filter(|name| self.member(name).is_up()).collect();
+        self.lease_watch.problems(&self.settings.leases, &running, self.settings.take_over_locks)
+    }
+
+    /// Whether the next pass should probe each member directly, at its own address.
+    ///
+    /// Probing is needed while a member is not listed as alive, unless it is Offline and was proven off
+    /// more than `Limits::loop_guard` ago.
+    pub fn should_probe_members(&self) -> bool {
+        // A permit needs a fresh member list, and waiting for the probes would delay the pass too long.
+        if self.power_off.as_ref().and_then(PowerOff::awaited_pass_after).is_some()
+            || self.is_pass_at_end_of_grace()
+        {
+            return false;
+        }
+        let Some(latest) = &self.latest else { return true };
+        let Some(view) = latest.view.as_ref().filter(|_| self.tracker.series_view_at.is_some()) else {
+            return true;
+        };
+        let is_settled = |member: &MemberName| {
+            let proof = latest.stored.members.get(member).and_then(MemberRow::valid_proof);
+            view.status(member) == Some(&ListedStatus::Offline)
+                && proof.is_some_and(|proof| proof.age > self.limits.loop_guard)
+        };
+        // The tracker also knows the member lists of passes that made no decision.
+        self.tracker
+            .members
+            .iter()
+            .any(|(member, tracked)| tracked.away_since.is_some() && !is_settled(member))
+    }
+
+    /// The BMC map entry of `member`; `None` if there is none or the settings forbid its protocol.
+    pub(crate) fn allowed_entry<'a>(
+        &self,
+        map: &'a MapState,
+        member: &MemberName,
+    ) -> Option<&'a Arc<MapEntry>> {
+        map.entry(member).filter(|e| self.settings.may_use(Some(e)))
+    }
+}

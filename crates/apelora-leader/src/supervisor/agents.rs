@@ -1,0 +1,170 @@
+//! Asks the agents of the network lease for their reports, and sends them wishes and bars.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use apelora_fencing::cluster_view::is_minority;
+use apelora_fencing::network_lease::{CutOffPlan, LATE_PORT_TIME, LeaseInput, Unarmed};
+use apelora_fencing::stored_rows::MemberRow;
+use apelora_fencing::{BootTime, MemberName, Ticket};
+use apelora_lease::{QUOTE_VALID, Round, SILENCE};
+
+use crate::event::Effect;
+use crate::event_context::EventContext;
+use crate::power_off::PowerOff;
+use crate::supervisor::Supervisor;
+
+/// The time between two rounds. An order must quote a report that is younger than [`QUOTE_VALID`].
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
+/// The same while a proof or a restart may be waiting for a round.
+const BUSY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The leader's rounds with the agents.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Agents {
+    /// What the latest pass has read; `None` while the lease is off.
+    pub(super) input: Option<Arc<LeaseInput>>,
+    /// The round in flight, and when it began.
+    awaited: Option<(Ticket, BootTime)>,
+    /// When the latest finished round began, and its answers.
+    latest: Option<(BootTime, Option<Arc<Round>>)>,
+    next_at: BootTime,
+    /// Since when half of the agents or more have been silent.
+    silent_since: Option<BootTime>,
+}
+
+impl Agents {
+    /// The latest round and when it began, unless the lease is off or the round is too old to act on.
+    pub(super) fn round(&self, now: BootTime) -> Option<(BootTime, &Round)> {
+        let (began, round) = self.latest.as_ref().filter(|_| self.input.is_some())?;
+        Some((*began, round.as_deref().filter(|_| now.since(*began) <= QUOTE_VALID)?))
+    }
+
+    /// When the latest finished round began.
+    pub(super) fn asked_at(&self) -> Option<BootTime> {
+        self.latest.as_ref().map(|(began, _)| *began)
+    }
+
+    /// Has the next round begin as soon as possible.
+    pub(super) const fn hurry(&mut self, now: BootTime) {
+        self.next_at = now;
+    }
+
+    /// When the next round begins, or the one in flight is given up.
+    pub(super) fn wake_at(&self) -> Option<BootTime> {
+        self.input.as_ref()?;
+        Some(self.awaited.map_or(self.next_at, |(_, began)| began + QUOTE_VALID))
+    }
+}
+
+impl Supervisor {
+    /// Begins a round if one is due.
+    pub(super) fn ask_agents(&mut self, now: BootTime, effects: &mut Vec<Effect>) {
+        let round = self.agents.round(now).and_then(|_| self.agents.latest.as_ref()?.1.clone());
+        if let Some((ticket, _)) = self.agents.awaited.filter(|(_, began)| now >= *began + QUOTE_VALID) {
+            self.on_round(now, ticket, None, effects);
+        }
+        // A permit lasts for some rounds, and the majority may have gone since.
+        let may_bar = !self.tracker.lacks_majority;
+        // A bar that is in doubt waits for the regular round, so that rounds never follow each other without a pause.
+        let is_bar_due = self.power_off.as_ref().zip(round.as_deref()).is_some_and(|(power_off, round)| {
+            let armed = power_off.barred_boot().map(apelora_lease::Standing::Armed);
+            may_bar && power_off.is_bar_due(now) && Some(round.standing(power_off.member.as_str())) == armed
+        });
+        let is_due = now >= self.agents.next_at || is_bar_due;
+        let is_needed = self.agents.input.is_some() || self.power_off.as_ref().is_some_and(PowerOff::is_bar);
+        if !is_needed || !is_due || self.agents.awaited.is_some() {
+            return;
+        }
+        let orders = round.filter(|_| now >= self.active_from).map(|round| {
+            let mut bars = self.bars_after_proofs(now);
+            if let Some(power_off) = self.power_off.as_mut().filter(|_| may_bar) {
+                bars.extend(power_off.send_bar(now, &round).map(|boot| (power_off.member.clone(), boot)));
+            }
+            let bars: Vec<_> = bars.iter().map(|(member, boot)| (member.as_str(), *boot)).collect();
+            round.orders(|name| self.wish(now, &MemberName::from(name)).map(|wish| wish.is_ok()), &bars)
+        });
+        let is_busy = self.tracker.members.iter().any(|(member, tracked)| {
+            let is_settled =
+                self.member(member).proof().is_some_and(|proof| proof.age > self.limits.loop_guard);
+            tracked.offline_since.is_some() && !is_settled
+        });
+        self.last_ticket += 1;
+        let ticket = Ticket(self.last_ticket);
+        self.agents.awaited = Some((ticket, now));
+        self.agents.next_at = now + if is_busy { BUSY_INTERVAL } else { ROUND_INTERVAL };
+        effects.push(Effect::AskAgents(ticket, orders.unwrap_or_default()));
+    }
+
+    /// Handles the answers of a round.
+    pub(super) fn on_round(
+        &mut self,
+        now: BootTime,
+        ticket: Ticket,
+        round: Option<Round>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some((_, began)) = self.agents.awaited.take_if(|(awaited, _)| *awaited == ticket) else { return };
+        if let Some(power_off) = &mut self.power_off {
+            let mut members = self.latest.iter().flat_map(|latest| &latest.world.members);
+            let facts = members.find(|facts| facts.name == power_off.member).and_then(|it| it.network_lease);
+            let objection = facts.and_then(|facts| facts.objection_to_proof());
+            let mut cx =
+                EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
+            power_off.on_round(&mut cx, (began, round.as_ref()), objection);
+        }
+        self.note_outage_of_agents(began, round.as_ref());
+        if let Some(round) = &round {
+            self.note_signs_of_round(began, round);
+            self.remember_silent_agents(began, round);
+        }
+        self.agents.latest = Some((began, round.map(Arc::new)));
+        self.follow_proofs(now);
+    }
+
+    /// After an outage of most agents, gives each member [`LATE_PORT_TIME`], unless it was silent before.
+    fn note_outage_of_agents(&mut self, began: BootTime, round: Option<&Round>) {
+        let has_majority = round.is_some_and(|round| {
+            let silent = round.members().filter(|(_, report)| report.is_none()).count();
+            is_minority(silent, round.members().count())
+        });
+        if !has_majority {
+            self.agents.silent_since.get_or_insert(began);
+        } else if let Some(since) = self.agents.silent_since.take().filter(|at| began.since(*at) >= SILENCE) {
+            let members = self.tracker.members.values_mut();
+            let affected =
+                members.filter(|it| it.agent_silent_since.is_none_or(|at| since.since(at) < SILENCE));
+            affected.for_each(|it| it.late_until = Some(began + LATE_PORT_TIME));
+        }
+    }
+
+    /// Whether the member's valve would close if people unplugged all locked servers.
+    pub(super) fn needs_locked_peers(&self, now: BootTime, member: &MemberName) -> bool {
+        let is_locked =
+            |peer: &str| self.member(&MemberName::from(peer)).row().is_some_and(|row| row.power_locked);
+        self.agents.round(now).is_some_and(|(_, round)| round.depends_on(member.as_str(), is_locked))
+    }
+
+    /// Whether `member` should be armed, or why not; `None` if this leader does not know well enough to change that.
+    pub(super) fn wish(&self, now: BootTime, member: &MemberName) -> Option<Result<(), Unarmed>> {
+        let (input, latest) = (self.agents.input.as_ref()?, self.latest.as_ref()?);
+        let (row, round) =
+            (latest.stored.members.get(member), self.agents.round(now).map(|(_, round)| round));
+        let is_locked = row.is_some_and(|row| row.is_kept_on(self.limits.boot_time) || row.disable_power_off);
+        let is_current = latest.view.is_some() && now.since(latest.decided_at) <= self.limits.pass_gap();
+        Some(match input.plans.get(member) {
+            _ if self.is_dry_run() => Err(Unarmed::DryRun),
+            _ if is_locked => Err(Unarmed::PowerLocked),
+            // A barred agent reboots only while it is wished armed.
+            _ if round.is_some_and(|round| round.reboot(member.as_str()).is_some()) => Ok(()),
+            // Its restarts rely on the lease, and take away its instances one by one.
+            _ if !is_current || row.is_none_or(MemberRow::is_proven_off) => return None,
+            _ if self.needs_locked_peers(now, member) => Err(Unarmed::PeersLocked),
+            _ if !input.is_known_to_all => Err(Unarmed::OlderProgram),
+            None => return None,
+            Some(CutOffPlan::Restarts) => Ok(()),
+            Some(CutOffPlan::Bypassed) => Err(Unarmed::Bypassed),
+            Some(CutOffPlan::Nothing) => Err(Unarmed::NothingToRestart),
+        })
+    }
+}

@@ -1,0 +1,118 @@
+//! Describes a member's network lease for the status document.
+
+use std::time::Duration;
+
+use apelora_fencing::network_lease::{NetworkLeaseStatus, Unarmed};
+use apelora_fencing::time::format_downtime;
+use apelora_fencing::{BootTime, MemberName, OpenEnum};
+use apelora_lease::roster::peers_for_proof;
+use apelora_lease::{Phase, Reboot, Report, Round, Valve};
+
+use crate::supervisor::Supervisor;
+
+/// How long a silent agent needs nobody. By then, the cluster lists a failed server as Offline, and systemd has replaced
+/// an agent that hangs.
+const AGENT_TOLERANCE: Duration = Duration::from_secs(30);
+
+impl Supervisor {
+    /// Records when each silent agent stopped answering.
+    pub(super) fn remember_silent_agents(&mut self, began: BootTime, round: &Round) {
+        for (name, report) in round.members() {
+            if let Some(tracked) = self.tracker.members.get_mut(&MemberName::from(name)) {
+                let since = tracked.agent_silent_since.unwrap_or(began);
+                tracked.agent_silent_since = report.is_none().then_some(since);
+            }
+        }
+    }
+
+    /// Describes the network lease of `member`; `None` while the lease is off.
+    pub(crate) fn lease_status(&self, now: BootTime, member: &MemberName) -> Option<NetworkLeaseStatus> {
+        self.agents.input.as_ref()?;
+        let (name, round) = (member.as_str(), self.agents.round(now).map(|(_, round)| round));
+        let report = round.and_then(|round| round.report(name));
+        let unarmed = round.map_or(Some(Unarmed::NotAsked), |round| self.why_unarmed(now, round, member));
+        let hindrance = report.and_then(|report| report.hindrance.as_deref());
+        let reboot = round.and_then(|round| round.reboot(name));
+        let clause = match (unarmed, hindrance, reboot) {
+            (None, ..) => "it is armed".to_owned(),
+            (.., Some(reboot)) => {
+                let when = match (reboot, self.wish(now, member)) {
+                    (Reboot::Within(left), _) => format!("within {}", format_downtime(left.as_secs())),
+                    (Reboot::Postponed, Some(Err(Unarmed::DryRun))) => {
+                        "when the dry run ends, unless it is locked".to_owned()
+                    }
+                    (Reboot::Postponed, Some(Err(_))) => "when its lock ends".to_owned(),
+                    (Reboot::Postponed, _) => "in a moment".to_owned(),
+                };
+                format!(
+                    "its boot is barred, so it sends nothing; it reboots by itself {when}, without a shutdown"
+                )
+            }
+            (Some(Unarmed::Hindered), Some(hindrance), _) => {
+                apelora_fencing::foreign_text::quotable(hindrance)
+            }
+            (Some(unarmed), ..) => unarmed.clause().to_owned(),
+        };
+        let has_no_valve = report.is_some_and(Report::stays_released);
+        let unheard = round.into_iter().flat_map(|round| round.unheard_by(name)).map(MemberName::from);
+        Some(NetworkLeaseStatus {
+            valve: report.map(|report| OpenEnum::Known(report.valve)),
+            is_released: round.is_some_and(|round| !round.has(name))
+                || (has_no_valve && self.wish(now, member) != Some(Ok(()))),
+            unarmed: unarmed.map(OpenEnum::Known),
+            clause,
+            unheard: unheard.filter(|peer| self.member(peer).is_up()).collect(),
+            reboots_within_secs: if let Some(Reboot::Within(left)) = reboot {
+                Some(left.as_secs())
+            } else {
+                None
+            },
+            is_reboot_postponed: reboot == Some(Reboot::Postponed),
+            needs_locked_peers: self.needs_locked_peers(now, member),
+            has_one_network: round.is_some_and(Round::has_one_network),
+        })
+    }
+
+    /// Why a failure of `member` now would not be proven by its lease, apart from the guards.
+    pub(super) fn why_unarmed(&self, now: BootTime, round: &Round, member: &MemberName) -> Option<Unarmed> {
+        let name = member.as_str();
+        let report = match round.report(name) {
+            _ if !round.has(name) => return Some(Unarmed::NotInRoster),
+            Some(report) if report.valve == Valve::NotEnrolled => return Some(Unarmed::NotInRoster),
+            _ if round.standing(name).is_barred() => {
+                let sends = self.is_valve_missing(member)
+                    || (self.member(member).is_up()
+                        && self.view().is_some_and(|view| self.has_outlived_lease(now, view, member)));
+                return Some(if sends { Unarmed::OutlivedBar } else { Unarmed::Barred });
+            }
+            None => {
+                let since = self.tracker.members.get(member).and_then(|tracked| tracked.agent_silent_since);
+                let is_new = since.is_some_and(|since| now.since(since) < AGENT_TOLERANCE);
+                return Some(if is_new { Unarmed::AgentJustSilent } else { Unarmed::AgentSilent });
+            }
+            Some(report) => report,
+        };
+        let members = round.members().count();
+        let answering = round.members().filter(|(peer, it)| *peer != name && it.is_some());
+        let heard = answering.filter(|(peer, _)| round.unheard_by(name).all(|unheard| unheard != *peer));
+        Some(match (report.valve, self.wish(now, member)) {
+            (Valve::Barred, _) => Unarmed::Barred,
+            (Valve::Closed | Valve::HoldsIncus, _) => Unarmed::Closed,
+            _ if round.phase() != Phase::On || report.phase != Phase::On => Unarmed::RosterChanging,
+            (_, Some(Err(unarmed))) => unarmed,
+            _ if report.hindrance.is_some() => Unarmed::Hindered,
+            (Valve::Open, _) if round.is_protected(name) => return None,
+            _ if heard.count() >= peers_for_proof(members) => Unarmed::Arming,
+            _ if round.members().any(|(peer, report)| self.has_left_roster(peer, report)) => {
+                Unarmed::RosterOutdated
+            }
+            _ => Unarmed::TooFewPeers,
+        })
+    }
+
+    /// Whether a member of the roster will never answer its peers again: it was removed, or has lost its state.
+    fn has_left_roster(&self, name: &str, report: Option<&Report>) -> bool {
+        report.is_some_and(|report| report.valve == Valve::NotEnrolled)
+            || self.view().is_some_and(|view| view.listed(&MemberName::from(name)).is_none())
+    }
+}

@@ -1,0 +1,326 @@
+//! Decides whether the instances of a member may be restarted elsewhere, and explains why not.
+
+use std::fmt;
+
+use apelora_fencing::bmc_map::MapState;
+use apelora_fencing::cluster_view::{ClusterView, Healing, ListedMember, ListedStatus};
+use apelora_fencing::foreign_text::shell_quote;
+use apelora_fencing::proof_kind::{LeaseRule, Recheck};
+use apelora_fencing::stored_rows::{MemberRow, ProofRow};
+use apelora_fencing::{BootTime, MemberName};
+use apelora_lease::Standing;
+use strum::IntoStaticStr;
+
+use crate::member_tracker::TrackedMember;
+use crate::supervisor::wrong_server::Suspicion;
+use crate::supervisor::{LatestPass, Supervisor};
+
+/// Why instances of a member may not be restarted elsewhere now.
+#[derive(Clone, Debug, PartialEq, Eq, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
+pub enum Obstacle {
+    /// This worker does not lead, or has not finished a pass yet.
+    NotLeading,
+    /// The member is not proven off, or not any more.
+    NotProven,
+    /// The member list is too old or unreadable.
+    Unreadable,
+    /// The cluster does not list the member any more.
+    NotListed,
+    /// The member's status in the cluster does not show that it is dead.
+    Listed(ListedStatus),
+    /// The member may have been up again since it was proven off.
+    ///
+    /// No leader observed the member continuously, and its heartbeat times do not rule out that it was up.
+    NotWatched,
+    /// The cluster's own automatic healing is enabled, or is not known to be disabled.
+    Healing(Healing),
+    /// A BMC must be read again to confirm the proof: the member's, or that of another silent member.
+    NotReadAgain,
+    /// The member's BMC must be read again to confirm the proof, but the BMC map is invalid.
+    InvalidMap,
+    /// The named member fell silent right after the power-off, so the wrong server may have been switched
+    /// off.
+    FellSilent(MemberName),
+    /// The given member is also silent, and the two members' BMCs may be swapped in the BMC map.
+    MayBeSwapped(MemberName),
+    /// The member's network lease has not ended yet.
+    NetworkLease,
+    /// The member was proven cut off, but no majority confirms that now.
+    BarUnconfirmed,
+    /// The member is only cut off, and a closed valve may not stop the instance.
+    BypassesValve,
+    /// The member still holds a storage lease.
+    StorageLease,
+    /// The member still answers requests sent directly to its address.
+    Answers,
+    /// The member answered a direct request after it was proven off, but has since stopped answering.
+    WasAlive,
+}
+
+/// Formats the obstacle and its remedy as part of a sentence.
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotLeading => f.write_str("this worker has not checked it yet"),
+            Self::NotProven => f.write_str("it is not proven off, or not any more"),
+            Self::Unreadable => f.write_str("the member list cannot be read"),
+            Self::NotListed => f.write_str(
+                "the cluster does not list it any more, so its return would go unnoticed; make sure that it cannot \
+                 come back, then start by hand the moved instances that are stopped",
+            ),
+            Self::Listed(status) if status.is_alive() => {
+                write!(f, "the cluster reports it as {}", status.as_str())
+            }
+            Self::Listed(status) => write!(
+                f,
+                "the cluster reports it as {}, which does not show whether it is running",
+                status.as_str().escape_debug()
+            ),
+            Self::NotWatched => f.write_str(
+                "nobody watched it since it was proven off, and the cluster does not show whether it ran meanwhile; make sure \
+                 that it is off, then confirm that once more",
+            ),
+            Self::Healing(Healing::On) => f.write_str(
+                "the cluster's own healing is on; switch it off with `incus config set cluster.healing_threshold=0` (LXD: `lxc`)",
+            ),
+            Self::Healing(_) => f.write_str(
+                "the cluster's healing setting cannot be read; let the worker's certificate read the server's configuration. \
+                 Only if it must stay restricted and healing is off, set APELORA_INCUS_HEALING_OFF=1",
+            ),
+            Self::NotReadAgain => f.write_str("its proof is being checked once more"),
+            Self::InvalidMap => f.write_str(
+                "its BMC must be read once more, but the BMC map is invalid; correct the map",
+            ),
+            Self::FellSilent(other) => write!(
+                f,
+                "{other} fell silent when it was switched off: its BMC may switch {other}. Look at both servers"
+            ),
+            Self::MayBeSwapped(other) => write!(
+                f,
+                "{other} did not answer either and neither has a verified hardware UUID, so the BMC that reads Off may belong \
+                 to {other}. Look at both servers"
+            ),
+            Self::NetworkLease => f.write_str("its network lease has not ended yet"),
+            Self::BarUnconfirmed => f.write_str(
+                "too few members confirm that it is cut off; `apelora network-lease show` says which agents answer",
+            ),
+            Self::BypassesValve => {
+                f.write_str("it is only cut off from the network, which may not stop this instance; switch it off")
+            }
+            Self::StorageLease => f.write_str("its storage lease is not released yet"),
+            Self::Answers => f.write_str(
+                "it answers at its own address: it may be back, so nothing is moved or started; if it should not be \
+                 running, switch it off",
+            ),
+            Self::WasAlive => f.write_str(
+                "it was seen alive after it was proven off and may run its instances; make sure that it is off",
+            ),
+        }
+    }
+}
+
+/// A member that is proven off and listed in a recent pass.
+struct Case<'a> {
+    supervisor: &'a Supervisor,
+    now: BootTime,
+    latest: &'a LatestPass,
+    view: &'a ClusterView,
+    listed: &'a ListedMember,
+    row: &'a MemberRow,
+    proof: &'a ProofRow,
+    tracked: Option<&'a TrackedMember>,
+}
+
+/// All checks must pass before a restart. The first obstacle is shown.
+///
+/// [`storage_lease`] must stay last: locks are taken over if it is the only obstacle.
+const CHECKS: [fn(&Case<'_>) -> Option<Obstacle>; 9] = [
+    status,
+    unstored_return,
+    absence,
+    healing,
+    recheck,
+    silenced_neighbour,
+    swap,
+    network_lease,
+    storage_lease,
+];
+
+impl Supervisor {
+    /// Whether instances of `member` may be restarted elsewhere now.
+    pub fn may_recover(&self, now: BootTime, member: &MemberName) -> bool {
+        self.recovery_obstacle(now, member).is_none()
+    }
+
+    /// Why instances of `member` may not be restarted elsewhere now; `None` if they may.
+    pub fn recovery_obstacle(&self, now: BootTime, member: &MemberName) -> Option<Obstacle> {
+        self.case(now, member).map_or_else(Some, |case| CHECKS.iter().find_map(|check| check(&case)))
+    }
+
+    /// Collects what the checks need, or says what is missing.
+    fn case(&self, now: BootTime, member: &MemberName) -> Result<Case<'_>, Obstacle> {
+        let latest = self.latest.as_deref().filter(|_| self.is_leading(now)).ok_or(Obstacle::NotLeading)?;
+        let row = latest.stored.members.get(member).ok_or(Obstacle::NotProven)?;
+        let proof = row.valid_proof().ok_or(Obstacle::NotProven)?;
+        let is_old =
+            self.tracker.series_view_at.is_none_or(|view_at| now.since(view_at) > self.limits.pass_gap());
+        let view = latest.view.as_ref().filter(|_| !is_old).ok_or(Obstacle::Unreadable)?;
+        let listed = view.listed(member).ok_or(Obstacle::NotListed)?;
+        Ok(Case {
+            supervisor: self,
+            now,
+            latest,
+            view,
+            listed,
+            row,
+            proof,
+            tracked: self.tracker.members.get(member),
+        })
+    }
+}
+
+impl Case<'_> {
+    fn is_away_since_proof(&self) -> bool {
+        self.supervisor.is_away_since_proof(self.view.requested_at(), &self.listed.name, self.row)
+    }
+}
+
+fn status(Case { listed, .. }: &Case<'_>) -> Option<Obstacle> {
+    let may_run = !matches!(listed.status, ListedStatus::Offline | ListedStatus::Moved(_));
+    may_run.then(|| Obstacle::Listed(listed.status.clone()))
+}
+
+fn unstored_return(case: &Case<'_>) -> Option<Obstacle> {
+    case.supervisor.writes.has_unstored_return(&case.listed.name).then_some(Obstacle::NotProven)
+}
+
+/// The member has stayed away since its proof.
+fn absence(case: &Case<'_>) -> Option<Obstacle> {
+    let stayed_away = match (case.row.heartbeat, case.listed.heartbeat) {
+        (Some(before), Some(heartbeat)) => before == heartbeat.at,
+        _ => case.is_away_since_proof(),
+    };
+    // An evacuated member has no heartbeat to compare, so a new leader repeats the readings of a watch.
+    let off = case.tracked.and_then(|tracked| tracked.off_since.zip(tracked.off_at));
+    let gap = case.supervisor.limits.off_gap_watched;
+    match off.filter(|_| case.listed.status != ListedStatus::Offline) {
+        _ if stayed_away => None,
+        Some((first, last)) if last.since(first) >= gap => None,
+        Some((first, _)) if case.now.since(first) < 3 * gap => Some(Obstacle::NotReadAgain),
+        _ => Some(Obstacle::NotWatched),
+    }
+}
+
+fn healing(Case { latest, .. }: &Case<'_>) -> Option<Obstacle> {
+    (latest.healing != Healing::Off).then_some(Obstacle::Healing(latest.healing))
+}
+
+/// The leader has tried to read the BMC again if the proof may be stale, as after a slow commit or a new election.
+///
+/// The server may have been switched on since, and sends no heartbeat while it boots.
+fn recheck(case: &Case<'_>) -> Option<Obstacle> {
+    let is_needed = match case.proof.kind.rules().recheck {
+        Recheck::Always => true,
+        Recheck::AfterOffOrGap => case.row.boot.was_off() || !case.is_away_since_proof(),
+        Recheck::AfterGap => !case.is_away_since_proof(),
+        Recheck::Never => false,
+    };
+    let is_recent = |at: BootTime| case.now.since(at) <= case.supervisor.limits.recheck_interval;
+    let is_done =
+        case.tracked.is_some_and(|it| it.off_at.is_some_and(is_recent) || it.rechecked_at.is_some());
+    match &case.latest.map {
+        _ if is_done || !is_needed => None,
+        // It is unknown whether the member has a BMC.
+        MapState::Invalid => Some(Obstacle::InvalidMap),
+        map => map.entry(&case.listed.name).map(|_| Obstacle::NotReadAgain),
+    }
+}
+
+/// No other member fell silent right after the power-off, unless its own BMC shows that it is on.
+fn silenced_neighbour(Case { supervisor, latest, view, listed, .. }: &Case<'_>) -> Option<Obstacle> {
+    let suspects = supervisor.silenced_by_power_off_of(
+        latest.decided_at,
+        &listed.name,
+        view,
+        &latest.map,
+        &latest.stored,
+    );
+    match suspects.iter().find(|(_, suspicion)| *suspicion != Suspicion::Unread) {
+        Some((other, _)) => Some(Obstacle::FellSilent((*other).clone())),
+        None => suspects.first().map(|_| Obstacle::NotReadAgain),
+    }
+}
+
+fn swap(case: &Case<'_>) -> Option<Obstacle> {
+    let earlier = || case.tracked?.swap_suspect.as_ref();
+    let suspect = case.supervisor.possibly_swapped_with(&case.listed.name, case.latest).or_else(earlier);
+    suspect.filter(|_| case.proof.kind.rules().may_hit_another_server).cloned().map(Obstacle::MayBeSwapped)
+}
+
+/// The member's network lease has ended, if the proof relies on that or can have it as a second witness.
+fn network_lease(Case { supervisor, now, listed, proof, .. }: &Case<'_>) -> Option<Obstacle> {
+    let is_bar = proof.kind.rules().network_lease == LeaseRule::IsBar;
+    let is_ending = matches!(supervisor.standing(*now, &listed.name), Standing::Barred(_));
+    supervisor.awaits_network_lease(*now, &listed.name, proof).then_some(if is_bar && !is_ending {
+        Obstacle::BarUnconfirmed
+    } else {
+        Obstacle::NetworkLease
+    })
+}
+
+/// The member's storage lease is released or dead, or should be by now according to sanlock's timeouts.
+fn storage_lease(Case { supervisor, listed, proof, .. }: &Case<'_>) -> Option<Obstacle> {
+    let wait = supervisor.lease_watch.lease_wait(&supervisor.settings.leases, &listed.name)?;
+    (proof.kind.rules().waits_for_storage_lease && proof.age < wait).then_some(Obstacle::StorageLease)
+}
+
+impl Obstacle {
+    /// Returns a stable, machine-readable name for this obstacle.
+    pub fn as_str(&self) -> &'static str {
+        self.into()
+    }
+
+    /// Explains what the restarts wait for, and what a person can do.
+    pub fn clause(&self, member: &MemberName) -> String {
+        let confirmation_helps = match self {
+            Self::Listed(status) => !status.is_alive(),
+            Self::NotWatched
+            | Self::MayBeSwapped(_)
+            | Self::WasAlive
+            | Self::BarUnconfirmed
+            | Self::BypassesValve => true,
+            _ => false,
+        };
+        if confirmation_helps {
+            format!("{self}. If it is off: `apelora member confirm-off {}`", shell_quote(member))
+        } else {
+            self.to_string()
+        }
+    }
+
+    /// Whether the obstacle lasts until a person acts.
+    pub const fn needs_person(&self) -> bool {
+        match self {
+            Self::Unreadable
+            | Self::NotListed
+            | Self::NotWatched
+            | Self::Healing(_)
+            | Self::InvalidMap
+            | Self::FellSilent(_)
+            | Self::MayBeSwapped(_)
+            | Self::Answers
+            | Self::BypassesValve
+            | Self::WasAlive => true,
+            Self::Listed(status) => {
+                !matches!(status, ListedStatus::Online | ListedStatus::Blocked | ListedStatus::Offline)
+            }
+            Self::NotLeading
+            | Self::NotProven
+            | Self::NotReadAgain
+            | Self::NetworkLease
+            | Self::BarUnconfirmed
+            | Self::StorageLease => false,
+        }
+    }
+}
