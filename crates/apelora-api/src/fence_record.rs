@@ -1,8 +1,8 @@
 //! Response types for listing fence records (`GET /apelora/v1/fence/records`) and for reading one record.
 
+use apelora_fencing::Way;
 use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::stored_rows::{EvidenceTopic, RecordStatus};
-use apelora_fencing::write::Means;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -94,9 +94,9 @@ pub struct FenceRecord {
 }
 
 impl FenceRecord {
-    /// Whether this is the record of a bar, which switches nothing off.
-    pub fn is_bar(&self) -> bool {
-        self.provider.as_str() == Means::BAR
+    /// How the record stops its member.
+    pub fn way(&self) -> Way {
+        Way::of_provider(self.provider.as_str())
     }
 }
 

@@ -29,9 +29,6 @@ use crate::ids::MemberName;
 pub struct MapSha([u8; 32]);
 
 impl MapSha {
-    /// Stands in the record of a bar, which uses no map.
-    pub const NONE: Self = Self([0; 32]);
-
     /// Creates the digest from its raw bytes.
     pub const fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)

@@ -49,6 +49,7 @@ pub mod strict_json;
 pub mod time;
 pub mod upkeep;
 pub mod wait;
+mod way;
 pub mod worker_report;
 pub mod write;
 
@@ -61,4 +62,5 @@ pub use product::Product;
 pub use proof_kind::ProofKind;
 pub use reason::ReasonCode;
 pub use time::{BootTime, Clock};
+pub use way::Way;
 pub use write::Write;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
+use crate::Way;
 use crate::bmc_map::MapSha;
 use crate::identity::{OwnUuid, SystemUuid};
 use crate::ids::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId};
@@ -119,6 +120,13 @@ impl MemoryStore {
                 is_refused: r.is_refused,
             })
         };
+        let (mut sends, mut bars) = (Vec::new(), Vec::new());
+        for record in &self.records {
+            match record.way {
+                Way::PowerOff => sends.extend(send(record)),
+                Way::Bar => bars.extend(send(record)),
+            }
+        }
         StoredState {
             members: self.members.iter().map(|(name, m)| (name.clone(), m.row(now))).collect(),
             open: open.map(|r| OpenRecord {
@@ -127,12 +135,13 @@ impl MemoryStore {
                 uuid: r.uuid,
                 incarnation: r.incarnation,
                 status: r.status,
+                way: r.way,
                 map: r.map,
                 epoch: r.epoch,
                 holder: r.holder,
             }),
-            sends: self.records.iter().filter(|r| !r.is_bar()).filter_map(send).collect(),
-            bars: self.records.iter().filter(|r| r.is_bar()).filter_map(send).collect(),
+            sends,
+            bars,
             history_gap: self.history_gap_at.map(|at| now.saturating_sub(at)),
             cluster: self.cluster.clone(),
             enabled: self.enabled,
@@ -426,8 +435,8 @@ impl MemoryStore {
             return refused(ReasonCode::AnotherInProgress);
         }
         let Some(row) = self.members.get(&intent.member) else { return refused(ReasonCode::NeverOnline) };
-        let is_bar = matches!(intent.means, Means::Bar { .. });
-        if let Some(reason) = row.power_off_refusal((intent.incarnation, is_bar), now, self.boot_time) {
+        let (way, map) = intent.means.way_and_map();
+        if let Some(reason) = row.power_off_refusal((intent.incarnation, way), now, self.boot_time) {
             return refused(reason);
         }
         if let (Some(reported), Some(mapped)) = (row.hardware, intent.uuid)
@@ -442,9 +451,12 @@ impl MemoryStore {
         let is_same_server =
             |r: &&RecordRow| r.member == intent.member || (r.uuid.is_some() && r.uuid == intent.uuid);
         // A power-off and a bar for one failure count once.
-        let is_loop = |r: &&RecordRow| match intent.means {
-            Means::Bmc(_) => !r.is_bar(),
-            Means::Bar { boot_age, .. } => boot_age.zip(r.send_at).is_some_and(|(age, at)| at + age < now),
+        let is_loop = |r: &&RecordRow| match (intent.means, r.way) {
+            (Means::Bmc(..), Way::PowerOff) => true,
+            (Means::Bmc(..), Way::Bar) => false,
+            (Means::Bar { boot_age, .. }, Way::PowerOff | Way::Bar) => {
+                boot_age.zip(r.send_at).is_some_and(|(age, at)| at + age < now)
+            }
         };
         let power_offs = self.records.iter().filter(is_same_server).filter(|r| !r.is_refused).filter(is_loop);
         if power_offs.filter_map(|r| r.send_at).any(blocks_power_off) {
@@ -459,7 +471,8 @@ impl MemoryStore {
             uuid: intent.uuid,
             incarnation: intent.incarnation,
             status: RecordStatus::Intent,
-            map: intent.map,
+            way,
+            map,
             epoch,
             holder,
             send_at: None,
@@ -472,7 +485,13 @@ impl MemoryStore {
         self.records.iter_mut().find(|r| r.id == record && r.status.is_open() && r.epoch == epoch)
     }
 
-    fn store_permit(&mut self, now: DbTime, epoch: Epoch, record: RecordId, map: MapSha) -> CommitResult {
+    fn store_permit(
+        &mut self,
+        now: DbTime,
+        epoch: Epoch,
+        record: RecordId,
+        map: Option<MapSha>,
+    ) -> CommitResult {
         let Some(row) =
             self.open_record_mut(epoch, record).filter(|r| r.status == RecordStatus::Intent).cloned()
         else {
@@ -486,7 +505,7 @@ impl MemoryStore {
         }
         let member = self.members.get(&row.member);
         if let Some(reason) =
-            member.and_then(|m| m.power_off_refusal((row.incarnation, row.is_bar()), now, self.boot_time))
+            member.and_then(|m| m.power_off_refusal((row.incarnation, row.way), now, self.boot_time))
         {
             return refused(reason);
         }
@@ -517,8 +536,8 @@ impl MemoryStore {
             return refused(ReasonCode::LeaderChanged);
         };
         let (mut outcome, mut reason) = (closing.outcome, closing.reason);
-        let kind = closing
-            .proof_kind()
+        let kind = Some(record.way.proof())
+            .filter(|_| record.way.has_succeeded(reason, closing.proof.is_some()))
             .filter(|kind| self.store_proof(now, &record.member, record.incarnation, *kind));
         let proven = kind.is_some();
         if outcome == RecordOutcome::Success && !proven {
@@ -542,7 +561,7 @@ impl MemoryStore {
             outcome: Some(outcome),
             reason: Some(reason),
             sent: closing.sent,
-            ..audit(AuditAction::PowerOff, &record.member, Some(closing.record))
+            ..audit(record.way.audit_action(), &record.member, Some(closing.record))
         });
         audit_rows.extend(kind.map(|kind| fenced(&record.member, kind, Some(closing.record))));
         Ok(Committed::Proof(proven))

@@ -311,13 +311,13 @@ impl PowerOffProof {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PermitRequest {
     record: RecordId,
-    map: MapSha,
+    map: Option<MapSha>,
     until: BootTime,
 }
 
 impl PermitRequest {
     /// Creates the request. `clippy.toml` keeps this to the supervisor.
-    pub const fn new(record: RecordId, map: MapSha, until: BootTime) -> Self {
+    pub const fn new(record: RecordId, map: Option<MapSha>, until: BootTime) -> Self {
         Self { record, map, until }
     }
 
@@ -327,7 +327,7 @@ impl PermitRequest {
     }
 
     /// The current version of the BMC map. The power-off record must be based on the same version.
-    pub const fn map(&self) -> MapSha {
+    pub const fn map(&self) -> Option<MapSha> {
         self.map
     }
 
@@ -349,7 +349,7 @@ impl PermitRequest {
 #[derive(Debug, PartialEq, Eq)]
 pub struct SendPermit {
     record: RecordId,
-    map: MapSha,
+    map: Option<MapSha>,
     until: BootTime,
 }
 
@@ -360,8 +360,8 @@ impl SendPermit {
     }
 
     /// The version of the BMC map that the permit is valid for. The BMC's address must come from this
-    /// version.
-    pub const fn map(&self) -> MapSha {
+    /// version, so a permit without one, such as that of a bar, is valid for no BMC.
+    pub const fn map(&self) -> Option<MapSha> {
         self.map
     }
 
@@ -468,7 +468,7 @@ mod tests {
 
     #[test]
     fn a_permit_ends() {
-        let request = PermitRequest::new(RecordId(uuid::Uuid::nil()), MapSha::from_bytes([0; 32]), at(10));
+        let request = PermitRequest::new(RecordId(uuid::Uuid::nil()), None, at(10));
         #[expect(clippy::disallowed_methods, reason = "what it becomes is what is tested")]
         let permit = request.committed();
         assert!(permit.allows(at(9)) && !permit.allows(at(10)));

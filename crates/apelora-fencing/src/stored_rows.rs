@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr, VariantArray};
 use uuid::Uuid;
 
+use crate::Way;
 use crate::bmc_map::MapSha;
 use crate::cluster_view::MemberReport;
 use crate::cluster_view::{ClusterView, HeartbeatTime};
@@ -63,8 +64,10 @@ pub struct OpenRecord {
     pub incarnation: Incarnation,
     /// The record's status, which is `Intent` or `Sent`.
     pub status: RecordStatus,
-    /// The version of the BMC map that was in use when the power-off record was opened.
-    pub map: MapSha,
+    /// How the member is stopped.
+    pub way: Way,
+    /// The version of the BMC map when the record was opened, if the way uses one.
+    pub map: Option<MapSha>,
     /// The epoch of the leader that last wrote the record.
     pub epoch: Epoch,
     /// The worker process that made the last write.

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 use uuid::Uuid;
 
+use crate::Way;
 use crate::bmc_map::{MapSha, Provider};
 use crate::cluster_view::{HeartbeatTime, LastHeartbeat};
 use crate::decision_input::World;
@@ -293,8 +294,6 @@ pub struct Intent {
     pub means: Means,
     /// The BMC's address, without the user name, or the boot to bar.
     pub target: String,
-    /// The version of the BMC map; [`MapSha::NONE`] for a bar.
-    pub map: MapSha,
     /// The values that the guards checked.
     pub guard_values: GuardValues,
     /// The member that supplied the member list, and the member asked as a cross-check.
@@ -303,11 +302,11 @@ pub struct Intent {
     pub world: Arc<World>,
 }
 
-/// How a member is stopped.
+/// What each [`Way`] needs to begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Means {
-    /// Its BMC switches it off, by this protocol.
-    Bmc(Provider),
+    /// Its BMC switches it off, by this protocol and under this version of the BMC map.
+    Bmc(Provider, MapSha),
     /// Its peers bar its boot.
     Bar {
         /// The boot.
@@ -318,14 +317,19 @@ pub enum Means {
 }
 
 impl Means {
-    /// The name under which a bar is stored as a record's provider.
-    pub const BAR: &str = "network-lease";
+    /// The way of the new record, and the version of the BMC map if it uses one.
+    pub const fn way_and_map(self) -> (Way, Option<MapSha>) {
+        match self {
+            Self::Bmc(_, map) => (Way::PowerOff, Some(map)),
+            Self::Bar { .. } => (Way::Bar, None),
+        }
+    }
 
     /// The name that is stored as the record's provider.
     pub fn as_str(self) -> &'static str {
         match self {
-            Self::Bmc(provider) => provider.as_str(),
-            Self::Bar { .. } => Self::BAR,
+            Self::Bmc(provider, _) => provider.as_str(),
+            Self::Bar { .. } => Way::Bar.provider().unwrap_or_default(),
         }
     }
 }
@@ -366,14 +370,6 @@ pub struct FinalRecord {
     pub proof: Option<PowerOffProof>,
     /// The evidence, in order of time.
     pub evidence: Vec<Evidence>,
-}
-
-impl FinalRecord {
-    /// The kind of proof that the record ends with, if any.
-    pub fn proof_kind(&self) -> Option<ProofKind> {
-        let cut_off = (self.reason == ReasonCode::CutOff).then_some(ProofKind::CutOff);
-        self.proof.as_ref().map(|_| ProofKind::PowerOff).or(cut_off)
-    }
 }
 
 /// One BMC reading or action during a power-off.
@@ -537,6 +533,8 @@ pub struct AuditRow {
 pub enum AuditAction {
     /// A power-off ended or was refused (`cluster.member.power_off`).
     PowerOff,
+    /// A bar ended (`cluster.member.bar`).
+    Bar,
     /// A member was proven off (`cluster.member.fenced`).
     Fenced,
     /// The boot of a member that is proven off may be barred (`cluster.member.bar_permitted`).
@@ -568,6 +566,7 @@ impl AuditAction {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::PowerOff => "cluster.member.power_off",
+            Self::Bar => "cluster.member.bar",
             Self::Fenced => "cluster.member.fenced",
             Self::BarPermitted => "cluster.member.bar_permitted",
             Self::ConfirmedOff => "cluster.member.confirmed_off",

@@ -1,18 +1,15 @@
 //! Puts a failure's times, fence records and audit rows in one order.
 
 use apelora_api::{AuditRow, FenceRecord, IncidentStart, IncidentStep, NOAUTH_USER};
-use apelora_fencing::ReasonCode;
 use apelora_fencing::outage::{Cause, DELIVERED, DOWNTIME_ENDED, INCIDENT_ENDED, SILENT, UnixTime};
 use apelora_fencing::time::format_downtime;
 use apelora_fencing::write::{AuditAction, RecordOutcome};
+use apelora_fencing::{ReasonCode, Way};
 use apelora_maintenance::{MaintenanceAction, entry_types};
 
 use crate::clock::{iso, parse};
 use crate::failure::Failure;
 use crate::instances::RECOVERED;
-
-/// The audit action that ends the record of a bar.
-const BAR: &str = "cluster.member.bar";
 
 /// A step, before its time is put on the incident's clock.
 struct Draft {
@@ -71,9 +68,9 @@ fn first_step(failure: &Failure) -> Draft {
 }
 
 fn record_steps(record: &FenceRecord) -> impl Iterator<Item = Draft> {
-    let (decision, request) = match record.is_bar() {
-        true => ("bar its boot", "The other members are told to bar it."),
-        false => ("switch it off", "The power-off is sent to its BMC."),
+    let (decision, request) = match record.way() {
+        Way::Bar => ("bar its boot", "The other members are told to bar it."),
+        Way::PowerOff => ("switch it off", "The power-off is sent to its BMC."),
     };
     let offline = format_downtime(record.offline_for_secs as u64);
     let steps = [
@@ -122,7 +119,7 @@ fn row_step(failure: &Failure, row: &AuditRow) -> Option<Draft> {
         }
         RECOVERED if row.outcome != RecordOutcome::Failed => return None,
         _ if is_success
-            && (is(AuditAction::PowerOff) || is(AuditAction::BmcChecked) || row.action == BAR) =>
+            && (is(AuditAction::PowerOff) || is(AuditAction::BmcChecked) || is(AuditAction::Bar)) =>
         {
             return None;
         }

@@ -15,9 +15,9 @@ use apelora_fencing::identity::IdentityError;
 use apelora_fencing::proof::{PermitRequest, PowerOffProof, PowerState, Reading, SendAnswer, SendReport};
 use apelora_fencing::stored_rows::{OpenRecord, RecordStatus};
 use apelora_fencing::write::{
-    CommitError, Committed, Evidence, EvidenceKind, FinalRecord, RecordOutcome, Write,
+    CommitError, Committed, Evidence, EvidenceKind, FinalRecord, Intent, RecordOutcome, Write,
 };
-use apelora_fencing::{BootTime, Incarnation, MemberName, ReasonCode, RecordId, Ticket};
+use apelora_fencing::{BootTime, Incarnation, MemberName, ReasonCode, RecordId, Ticket, Way};
 
 use self::bar::BarStep;
 use self::dialogue::{AfterReading, Dialogue, DialogueStep, RequestState, permit_is_valid};
@@ -32,7 +32,7 @@ const MAX_EVIDENCE: usize = 256;
 /// The parameters of a power-off that this leader is preparing.
 #[derive(Clone, Debug)]
 pub(crate) struct PowerOffPlan {
-    pub(crate) entry: Arc<MapEntry>,
+    pub(crate) bmc: Arc<Target>,
     /// Whether to stop before committing the permit, so that no power-off is sent (a dry run).
     pub(crate) dry_run: bool,
     /// Whether the BMC read Off before this power-off began. If so, a later On reading means that somebody
@@ -59,9 +59,9 @@ pub(crate) enum Phase {
     CommittingPermit { plan: PowerOffPlan, reading: Reading, permit: Permit },
     /// Waits for the commit that takes over an earlier leader's power-off record.
     ///
-    /// The value is the member's BMC map entry. It is `None` if there is no usable entry, or if the map has
+    /// The value is the member's BMC. It is `None` if there is no usable entry, or if the map has
     /// changed since the record was opened.
-    CommittingAdoption(Option<Arc<MapEntry>>),
+    CommittingAdoption(Option<Arc<Target>>),
     /// Talks to the BMC: reads the power state and sends the power-off request.
     InDialogue(Dialogue),
     /// Bars this boot instead of switching the member off.
@@ -82,7 +82,7 @@ pub(crate) enum LostCommit {
     /// The leader abandons the power-off without sending it to the BMC.
     Preparation,
     /// The database's reply was lost while this leader was taking over an earlier leader's open record.
-    Adoption(Option<Arc<MapEntry>>),
+    Adoption(Option<Arc<Target>>),
     /// The commit of the record's final state.
     Final(FinalRecord),
 }
@@ -93,7 +93,8 @@ pub(crate) struct PowerOff {
     pub(crate) record: RecordId,
     pub(crate) member: MemberName,
     pub(crate) incarnation: Incarnation,
-    pub(crate) map: MapSha,
+    pub(crate) way: Way,
+    pub(crate) map: Option<MapSha>,
     pub(crate) mode: SessionMode,
     /// The time before which the BMC wants no new request (`Retry-After`).
     pub(crate) retry_at: Option<BootTime>,
@@ -105,44 +106,42 @@ pub(crate) struct PowerOff {
 }
 
 impl PowerOff {
-    /// Creates the state of a new power-off, just before its intent is committed.
-    pub(crate) fn new(
-        record: RecordId,
-        target: Target,
-        incarnation: Incarnation,
-        dry_run: bool,
-        was_off: bool,
-        now: BootTime,
-    ) -> Self {
-        let Target { member, entry, map, mode } = target;
+    /// Creates the state of a new power-off or bar, just before its intent is committed.
+    pub(crate) fn new(intent: Intent, phase: Phase, mode: SessionMode, now: BootTime) -> Self {
+        let (way, map) = intent.means.way_and_map();
         Self {
-            record,
-            member,
-            incarnation,
+            record: intent.record,
+            member: intent.member,
+            incarnation: intent.incarnation,
+            way,
             map,
             mode,
             retry_at: None,
             started_at: now,
             seen_alive: false,
             evidence: Vec::new(),
-            phase: Phase::CommittingIntent(PowerOffPlan { entry, dry_run, was_off }),
+            phase,
         }
     }
 
     /// Takes over an earlier leader's power-off record. This leader only reads the BMC and sends no request.
     pub(crate) fn adopt(open: &OpenRecord, entry: Option<Arc<MapEntry>>, cx: &mut EventContext<'_>) -> Self {
         cx.writes.queue_record_write(Write::Adopt(open.id));
+        let mode = SessionMode::Normal;
+        let bmc =
+            entry.zip(open.map).map(|(entry, map)| Target { member: open.member.clone(), entry, map, mode });
         Self {
             record: open.id,
             member: open.member.clone(),
             incarnation: open.incarnation,
+            way: open.way,
             map: open.map,
-            mode: SessionMode::Normal,
+            mode,
             retry_at: None,
             started_at: cx.now,
             seen_alive: false,
             evidence: Vec::new(),
-            phase: Phase::CommittingAdoption(entry),
+            phase: Phase::CommittingAdoption(bmc.map(Arc::new)),
         }
     }
 
@@ -152,9 +151,9 @@ impl PowerOff {
             Phase::CommittingIntent(plan)
             | Phase::OpeningSession(plan, _)
             | Phase::AwaitingPass { plan, .. }
-            | Phase::CommittingPermit { plan, .. } => Some(&plan.entry),
-            Phase::CommittingAdoption(entry) => entry.as_ref(),
-            Phase::InDialogue(dialogue) => Some(&dialogue.entry),
+            | Phase::CommittingPermit { plan, .. } => Some(&plan.bmc.entry),
+            Phase::CommittingAdoption(bmc) => bmc.as_ref().map(|bmc| &bmc.entry),
+            Phase::InDialogue(dialogue) => Some(&dialogue.bmc.entry),
             Phase::Barring(..) | Phase::ReadingBack(_) | Phase::CommittingFinal(_) => None,
         }
     }
@@ -192,15 +191,6 @@ impl PowerOff {
         }
     }
 
-    fn open_session(&self, cx: &mut EventContext<'_>, entry: &Arc<MapEntry>) -> Ticket {
-        cx.open_session(Target {
-            member: self.member.clone(),
-            entry: entry.clone(),
-            map: self.map,
-            mode: self.mode,
-        })
-    }
-
     fn close_session(&self, cx: &mut EventContext<'_>) {
         cx.effects.extend(self.session().map(Effect::Close));
     }
@@ -220,7 +210,7 @@ impl PowerOff {
         reason: ReasonCode,
         proof: Option<PowerOffProof>,
     ) {
-        let outcome = match (proof.is_some() || reason == ReasonCode::CutOff, sent) {
+        let outcome = match (self.way.has_succeeded(reason, proof.is_some()), sent) {
             (true, _) => RecordOutcome::Success,
             (false, true) => RecordOutcome::Failed,
             (false, false) => RecordOutcome::Refused,
@@ -336,7 +326,7 @@ impl PowerOff {
             (Phase::ReadingBack(_), _) => {}
             (phase, Err(CommitError::Unknown)) => {
                 let lost = match phase {
-                    Phase::CommittingAdoption(entry) => LostCommit::Adoption(entry.clone()),
+                    Phase::CommittingAdoption(bmc) => LostCommit::Adoption(bmc.clone()),
                     Phase::CommittingFinal(closing) => LostCommit::Final(closing.clone()),
                     _ => LostCommit::Preparation,
                 };
@@ -347,7 +337,7 @@ impl PowerOff {
             (Phase::Barring(..), _) => return self.on_bar_committed(cx, result),
             (Phase::CommittingIntent(plan), Ok(_)) => {
                 let plan = plan.clone();
-                let session = self.open_session(cx, &plan.entry);
+                let session = cx.open_session(Target::clone(&plan.bmc));
                 self.phase = Phase::OpeningSession(plan, session);
             }
             (Phase::CommittingPermit { plan, reading, permit }, Ok(_)) => {
@@ -356,7 +346,7 @@ impl PowerOff {
                     return false;
                 }
                 let step = send(cx, reading.clone());
-                let dialogue = Dialogue::new(plan.entry.clone(), step, RequestState::Permitted(*permit));
+                let dialogue = Dialogue::new(plan.bmc.clone(), step, RequestState::Permitted(*permit));
                 self.phase = Phase::InDialogue(dialogue);
             }
             (Phase::CommittingPermit { .. }, Err(CommitError::Refused(reason))) => {
@@ -365,17 +355,19 @@ impl PowerOff {
             (Phase::CommittingPermit { .. }, Err(_)) => {
                 self.close_record(cx, ReasonCode::StoreUnreadable, None);
             }
-            (Phase::CommittingAdoption(entry), Ok(Committed::Record(Some(RecordStatus::Sent)))) => {
-                let Some(entry) = entry.clone() else {
-                    // A bar that has reached a majority gives its proof without a record.
-                    let reason =
-                        if self.is_bar() { ReasonCode::BarUnconfirmed } else { ReasonCode::MappingChanged };
+            (Phase::CommittingAdoption(bmc), Ok(Committed::Record(Some(RecordStatus::Sent)))) => {
+                let Some(bmc) = bmc.clone() else {
+                    let reason = match self.way {
+                        Way::PowerOff => ReasonCode::MappingChanged,
+                        // A bar that has reached a majority gives its proof without a record.
+                        Way::Bar => ReasonCode::BarUnconfirmed,
+                    };
                     self.commit_final(cx, true, reason, None);
                     return false;
                 };
-                let session = self.open_session(cx, &entry);
+                let session = cx.open_session(Target::clone(&bmc));
                 let request = RequestState::adopted(self.started_at + cx.limits.readback_deadline);
-                self.phase = Phase::InDialogue(Dialogue::new(entry, DialogueStep::Opening(session), request));
+                self.phase = Phase::InDialogue(Dialogue::new(bmc, DialogueStep::Opening(session), request));
             }
             (Phase::CommittingAdoption(_), Ok(Committed::Record(Some(_)))) => {
                 self.commit_final(cx, false, ReasonCode::LeaderChanged, None);
@@ -402,8 +394,8 @@ impl PowerOff {
         match lost.clone() {
             // Without the commit's answer this worker never got the permit, so no request was sent.
             LostCommit::Preparation => self.commit_final(cx, false, ReasonCode::CommitUnknown, None),
-            LostCommit::Adoption(entry) => {
-                self.phase = Phase::CommittingAdoption(entry);
+            LostCommit::Adoption(bmc) => {
+                self.phase = Phase::CommittingAdoption(bmc);
                 cx.writes.queue_record_write(Write::Adopt(self.record));
             }
             LostCommit::Final(closing) => {
@@ -428,7 +420,7 @@ impl PowerOff {
                     retry_until: cx.now + cx.limits.permit_valid,
                 };
                 self.phase = Phase::InDialogue(Dialogue::new(
-                    plan.entry.clone(),
+                    plan.bmc.clone(),
                     DialogueStep::Reading(*session),
                     request,
                 ));
@@ -448,7 +440,7 @@ impl PowerOff {
                 cx.read_bmc(session);
                 DialogueStep::Reading(session)
             }
-            None => DialogueStep::Opening(self.open_session(cx, &dialogue.entry)),
+            None => DialogueStep::Opening(cx.open_session(Target::clone(&dialogue.bmc))),
         };
         self.set_step(step);
     }
@@ -480,10 +472,10 @@ impl PowerOff {
                 return None;
             }
         };
-        match Reading::verify(&reported, &dialogue.entry.identity, session, (done.began, done.ended)) {
+        match Reading::verify(&reported, &dialogue.bmc.entry.identity, session, (done.began, done.ended)) {
             Ok(reading) => {
                 let next = dialogue.on_power(cx.now, &reading, self.seen_alive, cx.limits);
-                let entry = dialogue.entry.clone();
+                let entry = dialogue.bmc.entry.clone();
                 self.add_evidence(cx.now, EvidenceKind::Power(reading.power()), &reported.detail);
                 match next {
                     AfterReading::Wait => self.schedule_reading(cx, Some(session)),

@@ -125,10 +125,12 @@ impl StatusBuilder {
     /// Records an audit row that this worker has written.
     pub fn record_audit_row(&mut self, now: BootTime, row: &AuditRow) {
         match (row.action, row.reason) {
-            (AuditAction::PowerOff, Some(reason)) if row.record.is_some() => match row.outcome {
-                Some(RecordOutcome::Success) => drop(self.failures.remove(&row.member)),
-                _ => drop(self.failures.insert(row.member.clone(), reason)),
-            },
+            (AuditAction::PowerOff | AuditAction::Bar, Some(reason)) if row.record.is_some() => {
+                match row.outcome {
+                    Some(RecordOutcome::Success) => drop(self.failures.remove(&row.member)),
+                    _ => drop(self.failures.insert(row.member.clone(), reason)),
+                }
+            }
             // The reading that led to the distrust was first recorded as good.
             (AuditAction::BmcDistrusted, reason) => {
                 let detail =
@@ -215,7 +217,7 @@ impl StatusBuilder {
             row: self.stored.members.get(name),
             age: now.since(supervisor.decided_at()?),
             heartbeat: self.view.as_ref().and_then(|view| Some(view.listed(name)?.heartbeat?.age)),
-            power_off: power_off.filter(|_| !supervisor.is_barring()),
+            power_off: power_off.filter(|_| supervisor.is_switching_off(name)),
             last_failure: self.failures.get(name).copied().filter(|it| *it != ReasonCode::DryRun || dry_run),
             retries: member.retries(),
             obstacle: obstacle.as_ref(),
@@ -329,8 +331,7 @@ fn judge(
     }
     let facts = supervisor.world().and_then(|world| world.members.iter().find(|it| it.name == target.member));
     // Without a power-off in progress, the reading is a regular check.
-    let is_check = supervisor.is_barring()
-        || supervisor.in_progress().is_none_or(|(member, _)| *member != target.member);
+    let is_check = !supervisor.is_switching_off(&target.member);
     let reads = power_detail(reported.power);
     match reported.power {
         _ if is_check && facts.is_some_and(|facts| facts.hardware == HardwareMatch::Different) => {

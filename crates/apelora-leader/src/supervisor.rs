@@ -30,7 +30,7 @@ use apelora_fencing::decision_input::World;
 use apelora_fencing::dry_run::OwnMode;
 use apelora_fencing::storage_lease::{LeaseConfig, LeaseWatch};
 use apelora_fencing::stored_rows::{MemberRow, StoredState};
-use apelora_fencing::{BootTime, Epoch, HolderId, Limits, MemberName, RecordId, Ticket};
+use apelora_fencing::{BootTime, Epoch, HolderId, Limits, MemberName, RecordId, Ticket, Way};
 
 use self::agents::Agents;
 use crate::bmc_drill::Drill;
@@ -213,9 +213,17 @@ impl Supervisor {
         self.agents.input.is_some()
     }
 
-    /// Whether the power-off in progress is a bar.
-    pub fn is_barring(&self) -> bool {
-        self.power_off.as_ref().is_some_and(PowerOff::is_bar)
+    /// The way of the record in progress.
+    pub fn way(&self) -> Option<Way> {
+        self.power_off.as_ref().map(|it| it.way)
+    }
+
+    /// Whether the record in progress uses the BMC of `member`. Other readings of it are checks.
+    pub fn is_switching_off(&self, member: &MemberName) -> bool {
+        self.power_off.as_ref().is_some_and(|it| match it.way {
+            Way::PowerOff => it.member == *member,
+            Way::Bar => false,
+        })
     }
 
     pub(crate) fn limits(&self) -> &Limits {

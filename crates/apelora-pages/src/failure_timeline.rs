@@ -4,6 +4,7 @@ use apelora_api::{
     FenceRecord, Incident, IncidentStart, IncidentState, Instance, MemberDetail, OpenEnum, Recovery,
     StoredProof,
 };
+use apelora_fencing::Way;
 use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::proof_kind::ProofKind;
@@ -141,7 +142,7 @@ fn steps(clock: Stopwatch<'_>, detail: &MemberDetail) -> Vec<FailureStep> {
                 steps.push(step(Done, "Its BMC reads Off", proven_at));
             }
             Some(ProofKind::CutOff) => {
-                let bar = record.filter(|record| record.is_bar());
+                let bar = record.filter(|record| proof.kind.known() == Some(record.way().proof()));
                 if let Some(barred_at) = bar.and_then(|record| record.permit_at.as_deref()) {
                     steps.push(step(Done, "Its boot was barred", Some(clock.at(barred_at))));
                 }
@@ -155,8 +156,12 @@ fn steps(clock: Stopwatch<'_>, detail: &MemberDetail) -> Vec<FailureStep> {
     } else {
         let condition = &detail.member.condition;
         let is_open = |record: &&FenceRecord| record.final_at.is_none();
-        let is_barring = record.filter(is_open).is_some_and(FenceRecord::is_bar)
-            || (condition.state == MemberState::BeingSwitchedOff && network_lease::is_barred(&detail.member));
+        let is_barring = match record.filter(is_open).map(FenceRecord::way) {
+            Some(Way::Bar) => true,
+            Some(Way::PowerOff) | None => {
+                condition.state == MemberState::BeingSwitchedOff && network_lease::is_barred(&detail.member)
+            }
+        };
         let has_lease = detail.member.network_lease.is_some();
         steps.push(match (condition.state, record.and_then(|record| record.status.known())) {
             _ if is_barring => step(InProgress, "Being cut off: its network lease runs out", None),
@@ -275,13 +280,15 @@ fn evidence(clock: PageTime, detail: &MemberDetail) -> Option<Markup> {
         let remedy = reason.remedy.as_deref().unwrap_or_default();
         return Some(html! { (prose(sentence)) " " (prose(remedy)) });
     }
-    if record.is_bar() && record.status == RecordStatus::Fenced {
-        return Some(html! {
-            "Evidence: a majority of the servers has barred its " (record.target) ", and their promises to it have run out. "
-            "Nothing was switched off."
-        });
-    }
-    let first = record.first_off_at.as_deref()?;
+    let first = match record.way() {
+        Way::PowerOff => record.first_off_at.as_deref()?,
+        Way::Bar => {
+            return (record.status == RecordStatus::Fenced).then(|| html! {
+                "Evidence: a majority of the servers has barred its " (record.target) ", and their promises to it have run out. "
+                "Nothing was switched off."
+            });
+        }
+    };
     Some(html! {
         "Evidence: its " (protocol) " BMC answered "
         @if let Some(uuid) = &record.hardware_uuid { "for hardware " code { (uuid) } " " }
@@ -330,26 +337,26 @@ pub(crate) fn records(clock: PageTime, records: &[FenceRecord]) -> Markup {
                         }
                     }
                 }
-                p.quiet { "Record " code { (record.id) } @if record.is_bar() { ", " } @else { ", BMC " } code { (record.target) } }
+                p.quiet { "Record " code { (record.id) } @match record.way() { Way::Bar => ", ", Way::PowerOff => ", BMC ", } code { (record.target) } }
             }
         }
     }
 }
 
 fn outcome_label(record: &FenceRecord) -> &'static str {
-    match record.status.known() {
-        Some(RecordStatus::Intent) if record.is_bar() => "a bar is being prepared",
-        Some(RecordStatus::Sent) if record.is_bar() => "the bar was sent",
-        Some(RecordStatus::Fenced) if record.is_bar() => "proven cut off",
-        Some(RecordStatus::Failed) if record.is_bar() => "the bar gave no proof",
-        Some(RecordStatus::Refused) if record.is_bar() => "not barred",
-        Some(RecordStatus::Intent) => "a power-off is being prepared",
-        Some(RecordStatus::Sent) => "the power-off was sent",
-        Some(RecordStatus::Fenced) => "proven off",
-        Some(RecordStatus::Failed) => "the power-off did not succeed",
-        Some(RecordStatus::Refused) => "not switched off",
-        Some(RecordStatus::Superseded) => "confirmed off by a person first",
-        None => "another result",
+    match (record.way(), record.status.known()) {
+        (Way::Bar, Some(RecordStatus::Intent)) => "a bar is being prepared",
+        (Way::Bar, Some(RecordStatus::Sent)) => "the bar was sent",
+        (Way::Bar, Some(RecordStatus::Fenced)) => "proven cut off",
+        (Way::Bar, Some(RecordStatus::Failed)) => "the bar gave no proof",
+        (Way::Bar, Some(RecordStatus::Refused)) => "not barred",
+        (Way::PowerOff, Some(RecordStatus::Intent)) => "a power-off is being prepared",
+        (Way::PowerOff, Some(RecordStatus::Sent)) => "the power-off was sent",
+        (Way::PowerOff, Some(RecordStatus::Fenced)) => "proven off",
+        (Way::PowerOff, Some(RecordStatus::Failed)) => "the power-off did not succeed",
+        (Way::PowerOff, Some(RecordStatus::Refused)) => "not switched off",
+        (_, Some(RecordStatus::Superseded)) => "confirmed off by a person first",
+        (_, None) => "another result",
     }
 }
 

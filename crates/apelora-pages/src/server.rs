@@ -1,9 +1,10 @@
 //! The page of one server.
 
 use apelora_api::{
-    FenceRecord, Finding, Incident, Instances, Level, MAY_RUN_TWICE, MaintenanceEntry, Member, MemberDetail,
-    PastState, PowerLock, Status,
+    Finding, Incident, Instances, Level, MAY_RUN_TWICE, MaintenanceEntry, Member, MemberDetail, PastState,
+    PowerLock, Status,
 };
+use apelora_fencing::Way;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::guard::Guard;
 use apelora_fencing::proof::PowerState;
@@ -107,7 +108,9 @@ pub fn server(viewer: &Viewer, page: &ServerPage<'_>, permissions: &ServerPermis
         @if !member.has_work_lock() { (planned_work_card(viewer, member, &permissions.holds)) }
         @if !detail.records.is_empty() {
             section #records.card {
-                h2 { "Earlier and current power-offs" @if detail.records.iter().any(FenceRecord::is_bar) { " and bars" } }
+                @let others = Way::ALL.iter().filter(|way| way.provider().is_some());
+                @let ways = others.filter(|way| detail.records.iter().any(|it| it.way() == **way));
+                h2 { "Earlier and current power-offs" @for way in ways { " and " (way.noun()) "s" } }
                 (failure_timeline::records(clock, &detail.records))
             }
         }

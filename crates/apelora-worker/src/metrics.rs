@@ -235,6 +235,9 @@ impl Metrics {
                     self.refusals.get_or_create(&[("reason", reason.as_str())]).inc();
                 }
             }
+            (AuditAction::Bar, Some(outcome)) => {
+                self.bars.get_or_create(&[("outcome", outcome.as_str())]).inc();
+            }
             (AuditAction::Fenced, _) => {
                 if let Some(kind) = row.proof {
                     self.proofs.get_or_create(&[("kind", kind.as_str())]).inc();
@@ -247,11 +250,6 @@ impl Metrics {
             }
             _ => {}
         }
-    }
-
-    /// Counts the audited end of a bar's record.
-    pub(crate) fn record_bar(&self, outcome: RecordOutcome) {
-        self.bars.get_or_create(&[("outcome", outcome.as_str())]).inc();
     }
 
     /// Sets the gauges of the members' network leases, and removes all others.

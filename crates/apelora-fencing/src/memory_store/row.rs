@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::Way;
 use crate::bmc_map::MapSha;
 use crate::identity::SystemUuid;
 use crate::ids::{Epoch, HolderId, Incarnation, MemberName, RecordId};
@@ -37,8 +38,10 @@ pub struct RecordRow {
     pub incarnation: Incarnation,
     /// How far the power-off has progressed, or how it ended.
     pub status: RecordStatus,
-    /// The version of the BMC map.
-    pub map: MapSha,
+    /// How the member is stopped.
+    pub way: Way,
+    /// The version of the BMC map, if the way uses one.
+    pub map: Option<MapSha>,
     /// The epoch of the leader that last wrote this record.
     pub epoch: Epoch,
     /// The worker process that made the last write.
@@ -49,13 +52,6 @@ pub struct RecordRow {
     ///
     /// Such a request is no power-off, so it does not delay the next one by `Limits::loop_guard`.
     pub is_refused: bool,
-}
-
-impl RecordRow {
-    /// Whether the record is that of a bar.
-    pub fn is_bar(&self) -> bool {
-        self.map == MapSha::NONE
-    }
 }
 
 /// A stored proof.
@@ -136,7 +132,7 @@ impl StoredMember {
     /// Returns the reason to refuse a power-off or a bar, or `None` if the stored state allows one.
     pub(super) fn power_off_refusal(
         &self,
-        (incarnation, is_bar): (Incarnation, bool),
+        (incarnation, way): (Incarnation, Way),
         now: DbTime,
         boot_time: Duration,
     ) -> Option<ReasonCode> {
@@ -147,17 +143,18 @@ impl StoredMember {
             return Some(proof.kind.refusal());
         }
         let row = self.row(now);
+        let (uses_bmc, leader_counts_boot) = match way {
+            Way::PowerOff => (true, false),
+            // The row has no time for an awaited boot, so the leader counts that for a bar.
+            Way::Bar => (false, row.boot == Boot::Awaited),
+        };
         let flags = [
             (self.has_unknown_proof(), ReasonCode::UnknownProof),
             (incarnation == Incarnation(0), ReasonCode::NeverOnline),
             (row.is_kept_on(boot_time), ReasonCode::PowerLocked),
             (self.disable_power_off, ReasonCode::PowerOffDisabled),
-            (self.distrusted && !is_bar, ReasonCode::Distrusted),
-            // The row has no time for an awaited boot, so the leader counts that for a bar.
-            (
-                row.boot.time_left(boot_time).is_some() && !(is_bar && row.boot == Boot::Awaited),
-                ReasonCode::Booting,
-            ),
+            (self.distrusted && uses_bmc, ReasonCode::Distrusted),
+            (row.boot.time_left(boot_time).is_some() && !leader_counts_boot, ReasonCode::Booting),
         ];
         flags.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)
     }

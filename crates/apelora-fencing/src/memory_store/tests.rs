@@ -15,15 +15,16 @@ fn store() -> (MemoryStore, (Epoch, HolderId)) {
     (store, (epoch, holder))
 }
 
+const BMC: Means = Means::Bmc(Provider::Lima, MapSha::from_bytes([1; 32]));
+
 fn intent() -> Write {
     Write::Intent(Intent {
         record: RecordId(Uuid::from_u128(7)),
         member: "a".into(),
         incarnation: Incarnation(1),
         uuid: None,
-        means: Means::Bmc(Provider::Lima),
+        means: BMC,
         target: "apelora-a".into(),
-        map: MapSha::from_bytes([1; 32]),
         guard_values: GuardValues::default(),
         witnesses: ("b".into(), None),
         cloned_uuid: None,
@@ -46,7 +47,7 @@ fn a_permit_under_another_map_is_refused() {
         let (mut store, me) = store();
         assert!(store.commit(NOW, me, &intent()).0.is_ok());
         let record = RecordId(Uuid::from_u128(7));
-        let request = PermitRequest::new(record, MapSha::from_bytes([map; 32]), BootTime::default());
+        let request = PermitRequest::new(record, Some(MapSha::from_bytes([map; 32])), BootTime::default());
         assert_eq!(store.commit(NOW, me, &Write::Permit(request)).0, answer);
     }
 }
@@ -65,10 +66,10 @@ fn attempt(store: &mut MemoryStore, secs: u64, means: Means) -> Option<ReasonCod
     let (now, me) = (NOW + Duration::from_secs(secs), (store.lease.epoch, store.lease.holder.unwrap()));
     store.lease.expires_at = now + Duration::from_secs(1);
     let Write::Intent(usual) = intent() else { unreachable!() };
-    let map = if matches!(means, Means::Bmc(_)) { usual.map } else { MapSha::NONE };
+    let (_, map) = means.way_and_map();
     let record = RecordId(Uuid::from_u128(secs.into()));
     if let Err(CommitError::Refused(reason)) =
-        store.commit(now, me, &Write::Intent(Intent { record, means, map, ..usual })).0
+        store.commit(now, me, &Write::Intent(Intent { record, means, ..usual })).0
     {
         return Some(reason);
     }
@@ -82,7 +83,7 @@ fn attempt(store: &mut MemoryStore, secs: u64, means: Means) -> Option<ReasonCod
 
 #[test]
 fn a_power_off_and_a_bar_of_one_boot_count_once() {
-    let power_off = Means::Bmc(Provider::Lima);
+    let power_off = BMC;
     let bar = |age| Means::Bar { boot: 1, boot_age: Some(Duration::from_secs(age)) };
     let looping = Some(ReasonCode::PoweredOffRecently);
     for (first, second, refusal) in [
@@ -104,7 +105,7 @@ fn a_distrusted_bmc_forbids_no_bar_but_a_power_lock_does() {
     let bar = Means::Bar { boot: 1, boot_age: None };
     let (mut store, _) = store();
     store.members.get_mut(&"a".into()).unwrap().distrusted = true;
-    assert_eq!(attempt(&mut store, 0, Means::Bmc(Provider::Lima)), Some(ReasonCode::Distrusted));
+    assert_eq!(attempt(&mut store, 0, BMC), Some(ReasonCode::Distrusted));
     assert_eq!(attempt(&mut store, 1, bar), None);
     store.set_power_locked(&"a".into(), true);
     assert_eq!(attempt(&mut store, 2, bar), Some(ReasonCode::PowerLocked));

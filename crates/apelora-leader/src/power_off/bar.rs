@@ -1,13 +1,11 @@
 //! Runs a bar, which takes the place of a power-off where the BMC fails. It has the same record, intent and permit.
 
-use apelora_fencing::bmc_map::MapSha;
-use apelora_fencing::write::{CommitError, Committed, EvidenceKind, Intent};
+use apelora_fencing::write::{CommitError, Committed, EvidenceKind};
 use apelora_fencing::{BootTime, ReasonCode, Ticket};
 use apelora_lease::{Round, Standing, WAIT};
 
 use super::dialogue::permit_is_valid;
 use super::{Permit, Phase, PowerOff};
-use crate::event::SessionMode;
 use crate::event_context::EventContext;
 
 /// The progress of a bar.
@@ -26,27 +24,6 @@ pub(crate) enum BarStep {
 }
 
 impl PowerOff {
-    /// Creates the state of a bar of `boot`, just before its intent is committed.
-    pub(crate) fn bar(intent: Intent, boot: u64, now: BootTime) -> Self {
-        Self {
-            record: intent.record,
-            member: intent.member,
-            incarnation: intent.incarnation,
-            map: MapSha::NONE,
-            mode: SessionMode::Normal,
-            retry_at: None,
-            started_at: now,
-            seen_alive: false,
-            evidence: Vec::new(),
-            phase: Phase::Barring(boot, BarStep::CommittingIntent),
-        }
-    }
-
-    /// Whether this is a bar, begun by this leader or an earlier one.
-    pub(crate) fn is_bar(&self) -> bool {
-        self.map == MapSha::NONE
-    }
-
     /// The boot that is to be barred, until the record is being closed.
     pub(crate) const fn barred_boot(&self) -> Option<u64> {
         match self.phase {

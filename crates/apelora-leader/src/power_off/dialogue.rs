@@ -3,19 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::bmc_map::MapEntry;
 use apelora_fencing::proof::{
     OffOrigin, OffStreak, PowerOffProof, PowerState, Reading, SendAnswer, SendReport,
 };
 use apelora_fencing::{BootTime, Limits, ReasonCode, Ticket};
 
-use crate::event::BmcError;
+use crate::event::{BmcError, Target};
 use crate::power_off::{Permit, PowerOffPlan};
 
 /// The state of the communication with a BMC during a power-off.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialogue {
-    pub(crate) entry: Arc<MapEntry>,
+    pub(crate) bmc: Arc<Target>,
     pub(crate) step: DialogueStep,
     pub(crate) request: RequestState,
     pub(crate) last_reading: LastReading,
@@ -130,8 +129,8 @@ pub(super) fn permit_is_valid(permit: Permit, now: BootTime) -> bool {
 }
 
 impl Dialogue {
-    pub(crate) const fn new(entry: Arc<MapEntry>, step: DialogueStep, request: RequestState) -> Self {
-        Self { entry, step, request, last_reading: LastReading::None }
+    pub(crate) const fn new(bmc: Arc<Target>, step: DialogueStep, request: RequestState) -> Self {
+        Self { bmc, step, request, last_reading: LastReading::None }
     }
 
     /// Whether this leader or an earlier one may have sent a power-off request.

@@ -6,12 +6,12 @@ use std::time::Duration;
 use apelora_fencing::cluster_view::is_minority;
 use apelora_fencing::network_lease::{CutOffPlan, LATE_PORT_TIME, LeaseInput, Unarmed};
 use apelora_fencing::stored_rows::MemberRow;
-use apelora_fencing::{BootTime, MemberName, Ticket};
+use apelora_fencing::{BootTime, MemberName, Ticket, Way};
 use apelora_lease::{QUOTE_VALID, Round, SILENCE};
 
 use crate::event::Effect;
 use crate::event_context::EventContext;
-use crate::power_off::PowerOff;
+
 use crate::supervisor::Supervisor;
 
 /// The time between two rounds. An order must quote a report that is younger than [`QUOTE_VALID`].
@@ -72,7 +72,10 @@ impl Supervisor {
             may_bar && power_off.is_bar_due(now) && Some(round.standing(power_off.member.as_str())) == armed
         });
         let is_due = now >= self.agents.next_at || is_bar_due;
-        let is_needed = self.agents.input.is_some() || self.power_off.as_ref().is_some_and(PowerOff::is_bar);
+        let is_needed = match self.way() {
+            Some(Way::Bar) => true,
+            Some(Way::PowerOff) | None => self.agents.input.is_some(),
+        };
         if !is_needed || !is_due || self.agents.awaited.is_some() {
             return;
         }

@@ -7,11 +7,12 @@ use apelora_fencing::proof::PowerState;
 use apelora_fencing::write::{
     CheckFinding, CommitError, Committed, Intent, Means, Observation, ObservedMember, Write,
 };
-use apelora_fencing::{BootTime, ReasonCode, Ticket};
+use apelora_fencing::{BootTime, ReasonCode, Ticket, Way};
 
 use crate::event::{Effect, EffectOutcome, Event, SessionMode, StepDownCause, Target};
 use crate::event_context::EventContext;
-use crate::power_off::PowerOff;
+use crate::power_off::bar::BarStep;
+use crate::power_off::{Phase, PowerOff, PowerOffPlan};
 use crate::read_session::ReadPurpose;
 use crate::supervisor::Supervisor;
 use crate::write_queue::FinishedWrite;
@@ -199,7 +200,7 @@ impl Supervisor {
                 let (tracked, until) =
                     (self.tracker.member_mut(&intent.member), now + self.limits.pause_refused);
                 match intent.means {
-                    Means::Bmc(_) => tracked.bmc_pause = Some((*reason, until)),
+                    Means::Bmc(..) => tracked.bmc_pause = Some((*reason, until)),
                     Means::Bar { .. } => tracked.bar_paused_until = Some(until),
                 }
             }
@@ -211,12 +212,15 @@ impl Supervisor {
         {
             if let Some(end) = power_off.end(now) {
                 let tracked = self.tracker.member_mut(&power_off.member);
-                if power_off.is_bar() {
-                    tracked.bar_paused_until =
-                        (end.reason == ReasonCode::BarUnconfirmed).then(|| now + self.limits.pause_refused);
-                } else {
-                    let pause = tracked.attempts.on_end(end, &self.limits);
-                    tracked.bmc_pause = pause.map(|(reason, pause)| (reason, now + pause));
+                match power_off.way {
+                    Way::Bar => {
+                        tracked.bar_paused_until = (end.reason == ReasonCode::BarUnconfirmed)
+                            .then(|| now + self.limits.pause_refused);
+                    }
+                    Way::PowerOff => {
+                        let pause = tracked.attempts.on_end(end, &self.limits);
+                        tracked.bmc_pause = pause.map(|(reason, pause)| (reason, now + pause));
+                    }
                 }
             }
             self.power_off = None;
@@ -254,23 +258,26 @@ impl Supervisor {
     ///
     /// Stops all other readings of the member's BMC.
     fn start_power_off(&mut self, now: BootTime, intent: Intent, effects: &mut Vec<Effect>) {
-        if let Means::Bar { boot, .. } = intent.means {
-            self.power_off = Some(PowerOff::bar(intent, boot, now));
-            return;
-        }
-        let Some(entry) = self.latest.as_ref().and_then(|l| l.map.entry(&intent.member)).cloned() else {
-            return;
+        let member = &intent.member;
+        let (phase, mode) = match intent.means {
+            Means::Bar { boot, .. } => (Phase::Barring(boot, BarStep::CommittingIntent), SessionMode::Normal),
+            Means::Bmc(_, map) => {
+                let Some(entry) = self.latest.as_ref().and_then(|l| l.map.entry(member)).cloned() else {
+                    return;
+                };
+                let was_off = self.member(member).row().is_some_and(|row| row.boot.was_off());
+                let use_second =
+                    entry.second.is_some() && self.tracker.member_mut(member).attempts.use_second;
+                let mode = if use_second { SessionMode::SecondFirst } else { SessionMode::Normal };
+                let mut cx =
+                    EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
+                self.sessions.close(&mut cx, member);
+                self.tracker.member_mut(member).watch = None;
+                let bmc = Arc::new(Target { member: member.clone(), entry, map, mode });
+                (Phase::CommittingIntent(PowerOffPlan { bmc, dry_run: self.is_dry_run(), was_off }), mode)
+            }
         };
-        let was_off = self.member(&intent.member).row().is_some_and(|row| row.boot.was_off());
-        let use_second =
-            entry.second.is_some() && self.tracker.member_mut(&intent.member).attempts.use_second;
-        let mode = if use_second { SessionMode::SecondFirst } else { SessionMode::Normal };
-        let target = Target { member: intent.member, entry, map: intent.map, mode };
-        let mut cx = EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
-        self.sessions.close(&mut cx, &target.member);
-        self.tracker.member_mut(&target.member).watch = None;
-        self.power_off =
-            Some(PowerOff::new(intent.record, target, intent.incarnation, self.is_dry_run(), was_off, now));
+        self.power_off = Some(PowerOff::new(intent, phase, mode, now));
     }
 
     /// Requests an early renewal of the leader lease if the lease might expire before the power-off permit

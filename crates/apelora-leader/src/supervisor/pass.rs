@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::bmc_map::{MapSha, MapState};
+use apelora_fencing::bmc_map::MapState;
 use apelora_fencing::cluster_view::{ClusterView, ListedMember, ListedStatus, SignOfLife, ViewError};
 use apelora_fencing::decide::{Action, Decision, decide};
 use apelora_fencing::decision_input::World;
@@ -13,7 +13,7 @@ use apelora_fencing::stored_rows::{Boot, MemberRow, StoredState};
 use apelora_fencing::write::{
     AuditedRefusal, GuardValues, Intent, Means, NewProof, ObservedMember, OnlineDetails, ProofSource,
 };
-use apelora_fencing::{BootTime, MemberName, ReasonCode};
+use apelora_fencing::{BootTime, MemberName, ReasonCode, Way};
 
 use crate::build_decision_input::{WorldInputs, build_world, cloned_uuid};
 use crate::event::{Effect, Pass, StepDownCause};
@@ -402,13 +402,12 @@ impl Supervisor {
             || row.is_none_or(|r| r.incarnation != power_off.incarnation);
         let verdict = decision.verdict(&power_off.member);
         let is_other = |reason: &ReasonCode| *reason != ReasonCode::AlreadyInProgress;
-        let refusal = verdict.map_or(Some(ReasonCode::NotAMember), |v| match power_off.is_bar() {
-            true => v.bar_refusals().find(is_other),
-            false => v.reasons().into_iter().find(is_other),
+        let refusal = verdict.map_or(Some(ReasonCode::NotAMember), |v| match power_off.way {
+            Way::Bar => v.bar_refusals().find(is_other),
+            Way::PowerOff => v.reasons().into_iter().find(is_other),
         });
-        let same_map = power_off.is_bar()
-            || (pass.map.sha() == Some(power_off.map)
-                && pass.map.entry(&power_off.member) == power_off.entry());
+        let same_map = power_off.map.is_none()
+            || (pass.map.sha() == power_off.map && pass.map.entry(&power_off.member) == power_off.entry());
         let guards = if is_back {
             Err(ReasonCode::BackOnline)
         } else if let Some(reason) = refusal {
@@ -439,7 +438,7 @@ impl Supervisor {
         };
         // The earlier leader has seen the whole failure.
         self.tracker.member_mut(&open.member).late_until = None;
-        let same_map = pass.map.sha() == Some(open.map);
+        let same_map = pass.map.sha() == open.map;
         let entry = self.allowed_entry(&pass.map, &open.member).filter(|_| same_map).cloned();
         let mut cx = EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
         self.sessions.close(&mut cx, &open.member);
@@ -464,13 +463,13 @@ impl Supervisor {
         let (Some(row), Ok(view)) = (stored.members.get(&facts.name), &pass.view) else { return };
         let boot = facts.network_lease.and_then(|bar| bar.armed_boot);
         let bmc = pass.map.entry(&facts.name).zip(pass.map.sha());
-        let (means, target, map, uuid) = match (decision.verdicts[index].action, boot, bmc) {
+        let (means, target, uuid) = match (decision.verdicts[index].action, boot, bmc) {
             (Action::Bar, Some(boot), _) => {
                 let means = Means::Bar { boot, boot_age: self.boot_age(now, &facts.name) };
-                (means, format!("boot {boot}"), MapSha::NONE, None)
+                (means, format!("boot {boot}"), None)
             }
             (Action::Intent, _, Some((entry, map))) => {
-                (Means::Bmc(entry.provider()), entry.target(), map, entry.identity.uuid())
+                (Means::Bmc(entry.provider(), map), entry.target(), entry.identity.uuid())
             }
             _ => return,
         };
@@ -483,7 +482,6 @@ impl Supervisor {
             cloned_uuid: cloned_uuid(view, stored, &facts.name),
             means,
             target,
-            map,
             guard_values: guard_values(world, facts.offline_for),
             witnesses: (view.responder().clone(), second),
             world: Arc::clone(world),

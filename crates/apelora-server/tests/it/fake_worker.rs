@@ -116,9 +116,8 @@ impl FakeWorker {
             member: member.into(),
             incarnation: Incarnation(1),
             uuid: Some("5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27".parse().unwrap()),
-            means: Means::Bmc(Provider::Redfish),
+            means: Means::Bmc(Provider::Redfish, MapSha::from_bytes([7; 32])),
             target: "10.0.0.11".to_owned(),
-            map: MapSha::from_bytes([7; 32]),
             guard_values: GuardValues {
                 offline_for: Duration::from_secs(35),
                 members_total: 3,

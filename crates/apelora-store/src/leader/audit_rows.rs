@@ -1,6 +1,5 @@
 //! Builds the leader's audit rows.
 
-use apelora_fencing::ReasonCode;
 use apelora_fencing::identity::IdentityMatch;
 use apelora_fencing::ids::{Epoch, HolderId, MemberName};
 use apelora_fencing::proof::{OffOrigin, PowerOffProof};
@@ -8,6 +7,7 @@ use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, FinalRecord, GuardValues, ProofSource, RecordOutcome,
 };
+use apelora_fencing::{ReasonCode, Way};
 use apelora_maintenance::Authority;
 use apelora_maintenance::json::format_iso;
 use serde_json::{Value, json};
@@ -24,9 +24,6 @@ use crate::table::audit::NewAuditRow;
 
 /// The user name of the worker in the audit trail.
 pub(super) const WORKER_USER: &str = "system:worker";
-
-/// The action that ends the record of a bar. Readers of `cluster.member.power_off` rely on power-offs.
-const BAR_ACTION: &str = "cluster.member.bar";
 
 /// Maximum number of instances listed in an audit row.
 const INSTANCES_MAX: usize = 500;
@@ -49,8 +46,6 @@ pub(super) struct AuditDetails {
     pub(super) node: (Option<String>, Option<String>),
     /// The outcome to store if the [`AuditRow`] does not specify one.
     pub(super) outcome: Option<RecordOutcome>,
-    /// The action to store instead of the [`AuditRow`]'s.
-    pub(super) action: Option<&'static str>,
     /// Whether the event only repeats earlier rows, and so gets none.
     pub(super) is_left_out: bool,
 }
@@ -77,8 +72,7 @@ impl LeaderIdentity {
         details: AuditDetails,
     ) -> NewAuditRow {
         let details = AuditDetails { outcome: event.outcome.or(details.outcome), ..details };
-        let action = details.action.unwrap_or(event.action.as_str());
-        let row = self.row_for_action(uuid, at, action, &event.member, details);
+        let row = self.row_for_action(uuid, at, event.action.as_str(), &event.member, details);
         NewAuditRow { reason_code: event.reason.map(ReasonCode::as_str), ..row }
     }
 
@@ -176,17 +170,16 @@ pub(super) fn final_details(
 ) -> AuditDetails {
     let row = &record.row;
     let sentence = event.reason.map_or("", ReasonCode::sentence);
-    let summary = match event.outcome {
-        Some(RecordOutcome::Success) if row.is_bar() => {
-            format!("The bar of {} succeeded. {sentence}", row.member)
+    let member = &row.member;
+    let summary = match (row.way, event.outcome.unwrap_or(RecordOutcome::Refused)) {
+        (Way::Bar, RecordOutcome::Success) => format!("The bar of {member} succeeded. {sentence}"),
+        (Way::Bar, RecordOutcome::Failed) => {
+            format!("The bar of {member} was sent, and gave no proof. {sentence}")
         }
-        Some(RecordOutcome::Failed) if row.is_bar() => {
-            format!("The bar of {} was sent, and gave no proof. {sentence}", row.member)
-        }
-        _ if row.is_bar() => format!("{} was not barred. {sentence}", row.member),
-        Some(RecordOutcome::Success) => format!("{} is proven off by its BMC. {sentence}", row.member),
-        Some(RecordOutcome::Failed) => format!("The power-off of {} failed. {sentence}", row.member),
-        _ => format!("{} was not switched off. {sentence}", row.member),
+        (Way::Bar, RecordOutcome::Refused) => format!("{member} was not barred. {sentence}"),
+        (Way::PowerOff, RecordOutcome::Success) => format!("{member} is proven off by its BMC. {sentence}"),
+        (Way::PowerOff, RecordOutcome::Failed) => format!("The power-off of {member} failed. {sentence}"),
+        (Way::PowerOff, RecordOutcome::Refused) => format!("{member} was not switched off. {sentence}"),
     };
     let off = off_times(record, final_record, now);
     let (off_readings, other_readings) = evidence::count_readings(&final_record.evidence);
@@ -202,7 +195,6 @@ pub(super) fn final_details(
         .collect();
     AuditDetails {
         summary,
-        action: row.is_bar().then_some(BAR_ACTION),
         hardware_uuid: row.hardware_uuid.clone(),
         evidence: json!({
             "record": row.id.0.to_string(),

@@ -7,8 +7,8 @@ use apelora_fencing::identity::SystemUuid;
 use apelora_fencing::ids::{Epoch, HolderId, Incarnation, MemberName, RecordId};
 use apelora_fencing::memory_store::RecordRow;
 use apelora_fencing::stored_rows::RecordStatus;
-use apelora_fencing::write::{Intent, Means};
-use apelora_fencing::{OpenEnum, ReasonCode};
+use apelora_fencing::write::Intent;
+use apelora_fencing::{OpenEnum, ReasonCode, Way};
 use sea_query::{Cond, Expr, ExprTrait, Order, Query, SelectStatement, SimpleExpr};
 
 use super::transaction::{LeaderTx, LockLevel, insert_row, to_i64, update};
@@ -60,7 +60,7 @@ pub(super) struct StoredRecord {
     /// The record as queries return it to callers.
     pub(super) row: FenceRecord,
     pub(super) times: RecordTimes,
-    map: MapSha,
+    map: Option<MapSha>,
 }
 
 /// The record's times on the database's clock.
@@ -85,6 +85,7 @@ impl StoredRecord {
             uuid: self.row.hardware_uuid.as_deref().and_then(|text| text.parse().ok()),
             incarnation: *incarnation,
             status: *status,
+            way: self.row.way,
             map: self.map,
             epoch,
             holder,
@@ -142,8 +143,12 @@ fn parse_record(mut row: RowReader) -> Result<StoredRecord, DbError> {
     let (adopted, permit, send, first_off, closed) = (time(), time(), time(), time(), time());
     let readings = (to_u32(row.count()?), to_u32(row.count()?));
     let utc = |at: Option<DbTime>| at.map(DbTime::utc);
+    let way = Way::of_provider(&provider);
     Ok(StoredRecord {
-        map: parse_digest(&mapping_sha256)?,
+        map: match way {
+            Way::PowerOff => Some(parse_digest(&mapping_sha256)?),
+            Way::Bar => None,
+        },
         times: RecordTimes { last_online, last_power_off, intent, adopted, permit, send },
         row: FenceRecord {
             seq,
@@ -154,6 +159,7 @@ fn parse_record(mut row: RowReader) -> Result<StoredRecord, DbError> {
             status,
             reason: reason.map(Into::into),
             sent,
+            way,
             provider: provider.into(),
             target,
             mapping_sha256,
@@ -231,7 +237,7 @@ pub(super) async fn last_sent(
         .add(Expr::col("reason_code").is_not_in(refusals.map(|reason| reason.as_str())));
     let select = select()
         .and_where(Expr::col("send_at").is_not_null())
-        .and_where(Expr::col("provider").ne(Means::BAR))
+        .and_where(Expr::col("provider").is_not_in(Way::ALL.iter().filter_map(|way| way.provider())))
         .cond_where(same_server)
         .cond_where(is_power_off)
         .order_by("send_at", Order::Desc)
@@ -269,18 +275,10 @@ pub(super) async fn insert(
     last_online: Option<DbTime>,
     last_power_off: Option<DbTime>,
 ) -> Result<(), DbError> {
-    let Intent {
-        record,
-        member,
-        incarnation,
-        uuid,
-        means,
-        target,
-        map,
-        guard_values: numbers,
-        witnesses,
-        ..
-    } = intent;
+    let Intent { record, member, incarnation, uuid, means, target, guard_values: numbers, witnesses, .. } =
+        intent;
+    // Earlier versions tell a bar by these zeros.
+    let map = means.way_and_map().1.unwrap_or(MapSha::from_bytes([0; 32]));
     let millis = |d: Duration| micros(d) / 1_000;
     let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
     let cells = [

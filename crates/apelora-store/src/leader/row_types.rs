@@ -12,8 +12,8 @@ use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::recovery::RecoveryRow;
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::stored_rows::{EvidenceTopic, MemberRow, RecordStatus, VoidReason};
-use apelora_fencing::write::{AuditRow, CheckFinding, CommitError, Committed, Means};
-use apelora_fencing::{OpenEnum, ReasonCode};
+use apelora_fencing::write::{AuditRow, CheckFinding, CommitError, Committed};
+use apelora_fencing::{OpenEnum, ReasonCode, Way};
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
@@ -209,7 +209,9 @@ pub struct FenceRecord {
     pub reason: Option<OpenEnum<ReasonCode>>,
     /// Whether a power-off was sent or possibly sent; `None` while the record is open.
     pub sent: Option<bool>,
-    /// The name of the power provider, such as `redfish`; [`Means::BAR`] for a bar.
+    /// How the member is stopped.
+    pub way: Way,
+    /// The name of the power provider, such as `redfish`, or else [`Way::provider`].
     pub provider: OpenEnum<Provider>,
     /// The address of the BMC, without the login name.
     pub target: String,
@@ -247,13 +249,6 @@ pub struct FenceRecord {
     pub final_at: Option<PrimitiveDateTime>,
     /// Number of Off readings, and of other readings.
     pub readings: (u32, u32),
-}
-
-impl FenceRecord {
-    /// Whether the record is that of a bar, which switches nothing off.
-    pub fn is_bar(&self) -> bool {
-        self.provider.as_str() == Means::BAR
-    }
 }
 
 /// One observation during a power-off.

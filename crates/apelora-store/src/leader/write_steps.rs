@@ -12,7 +12,7 @@ use apelora_fencing::write::{
     AuditAction, AuditRow, CommitError, Committed, Contradiction, FinalRecord, NewProof, ObservedMember,
     Write,
 };
-use apelora_fencing::{OpenEnum, ReasonCode};
+use apelora_fencing::{OpenEnum, ReasonCode, Way};
 use apelora_maintenance::{Authority, CONDUCTOR};
 use serde_json::{Value, json};
 
@@ -67,19 +67,26 @@ impl ProofBasis {
     pub(super) fn from_record(record: &StoredRecord, final_record: &FinalRecord, now: DbTime) -> Self {
         let row = &record.row;
         let mut evidence = final_record.proof.as_ref().map_or(Value::Null, audit_rows::power_off_json);
-        if row.is_bar() {
-            evidence = json!({ "provider": row.provider, "target": row.target, "sent": final_record.sent });
-        } else if let Value::Object(evidence) = &mut evidence {
-            let off = audit_rows::off_times(record, final_record, now);
-            evidence.insert("provider".to_owned(), row.provider.as_str().into());
-            evidence.insert("target".to_owned(), row.target.as_str().into());
-            evidence.insert("mapping_sha256".to_owned(), row.mapping_sha256.as_str().into());
-            evidence.insert("first_off_at".to_owned(), audit_rows::time_json(off.map(|(first, _)| first)));
-            evidence.insert("second_off_at".to_owned(), audit_rows::time_json(off.map(|(_, second)| second)));
-            evidence.insert("sent".to_owned(), final_record.sent.into());
+        match (row.way, &mut evidence) {
+            (Way::Bar, _) => {
+                evidence =
+                    json!({ "provider": row.provider, "target": row.target, "sent": final_record.sent });
+            }
+            (Way::PowerOff, Value::Object(evidence)) => {
+                let off = audit_rows::off_times(record, final_record, now);
+                evidence.insert("provider".to_owned(), row.provider.as_str().into());
+                evidence.insert("target".to_owned(), row.target.as_str().into());
+                evidence.insert("mapping_sha256".to_owned(), row.mapping_sha256.as_str().into());
+                evidence
+                    .insert("first_off_at".to_owned(), audit_rows::time_json(off.map(|(first, _)| first)));
+                evidence
+                    .insert("second_off_at".to_owned(), audit_rows::time_json(off.map(|(_, second)| second)));
+                evidence.insert("sent".to_owned(), final_record.sent.into());
+            }
+            (Way::PowerOff, _) => {}
         }
         Self {
-            kind: final_record.proof_kind().unwrap_or(ProofKind::PowerOff),
+            kind: row.way.proof(),
             incarnation: row.incarnation,
             record: Some(final_record.record),
             hardware_uuid: row.hardware_uuid.clone(),

@@ -116,7 +116,7 @@ impl LeaderLoop {
         let record = self.supervisor.in_progress().map(|(_, record)| record);
         let session = self.sessions.get(&ticket);
         let map = session.map(|session| session.target.map);
-        let permit = self.permit.take_if(|p| Some(p.record()) == record && Some(p.map()) == map);
+        let permit = self.permit.take_if(|p| Some(p.record()) == record && p.map() == map);
         self.is_sending = session.zip(permit).is_some_and(|(session, permit)| {
             session.send(SessionCommand::PowerOff(Box::new((permit, reading)), deadline))
         });

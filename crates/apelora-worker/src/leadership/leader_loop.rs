@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::bmc_map::MapSha;
 use apelora_fencing::network_lease::LeaseInput;
 use apelora_fencing::proof::{SendPermit, SendReport};
 use apelora_leader::event::EffectOutcome;
@@ -265,7 +264,7 @@ impl LeaderLoop {
                 self.reporter.on_permit_ended(&self.context, &self.supervisor, &audit, result.is_ok());
                 let result = result.map(|permit| {
                     // A bar is sent to the agents, and its permit must reach no BMC.
-                    self.permit = Some(permit).filter(|permit| permit.map() != MapSha::NONE);
+                    self.permit = Some(permit).filter(|permit| permit.map().is_some());
                     Committed::Done
                 });
                 self.handle_event(Event::Done(ticket, EffectOutcome::Committed(result)));

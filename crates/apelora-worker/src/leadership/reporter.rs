@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use apelora_fencing::bmc_map::{MapSha, MapState, Provider};
+use apelora_fencing::bmc_map::{MapState, Provider};
 use apelora_fencing::cluster_view::{ClusterView, ListedStatus};
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::decision_input::HardwareMatch;
@@ -12,9 +12,9 @@ use apelora_leader::event::{BmcError, Target};
 use apelora_fencing::status::{Health, StatusDocument};
 use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::write::{
-    AuditAction, AuditRow, AuditedRefusal, CommitError, Committed, Intent, Means, RecordOutcome, Write,
+    AuditAction, AuditRow, AuditedRefusal, CommitError, Committed, Means, RecordOutcome, Write,
 };
-use apelora_fencing::{BootTime, Incarnation, MemberName, OpenEnum, ReasonCode, RecordId};
+use apelora_fencing::{BootTime, Incarnation, MemberName, OpenEnum, ReasonCode, Way};
 use apelora_leader::status_builder::{JudgedReading, StatusBuilder};
 use apelora_leader::{Recovery, Supervisor};
 
@@ -42,8 +42,6 @@ pub(super) struct Reporter {
     roster_problem: Option<String>,
     /// Whether the latest round with the agents could not be sent.
     is_round_unsent: bool,
-    /// The record of the latest bar.
-    bar: Option<RecordId>,
     /// The latest BMC reading of the power-off in progress.
     power_off_reading: Option<(MemberName, Result<PowerState, ReasonCode>)>,
     /// When the latest power-off was sent.
@@ -109,8 +107,6 @@ impl Reporter {
         if let Some(stored) = &pass.stored {
             self.report_confirmations(context, stored);
             context.metrics.set_open_records(usize::from(stored.open.is_some()));
-            let open_bar = stored.open.as_ref().filter(|open| open.map == MapSha::NONE);
-            self.bar = open_bar.map(|open| open.id).or(self.bar);
         }
         context.metrics.set_map(&pass.map);
         context.metrics.set_leases(&pass.leases);
@@ -192,10 +188,6 @@ impl Reporter {
         }
     }
 
-    fn is_bar(&self, record: RecordId) -> bool {
-        self.bar == Some(record)
-    }
-
     fn report_map(&mut self, context: &WorkerContext, reading: &PassReading) {
         let map = match &reading.pass.map {
             MapState::Invalid => Err(reading.notes.map_problem.clone()),
@@ -228,29 +220,23 @@ impl Reporter {
         audit: &[AuditRow],
     ) {
         match (write, result) {
-            // An intent whose answer was lost may still be stored.
-            (Write::Intent(intent @ Intent { means: Means::Bar { boot, .. }, .. }), _) => {
-                self.bar = Some(intent.record);
-                if result.is_ok() {
-                    let (member, record) = (intent.member.clone(), intent.record);
-                    context.notices.send(Notice::BarIntentStored { member, boot: *boot, record });
-                }
-            }
             (Write::Intent(intent), Ok(_)) => {
                 self.power_off_reading = None;
                 self.power_off_sent_at = None;
                 let (member, record) = (intent.member.clone(), intent.record);
-                context.notices.send(Notice::IntentStored { member, record });
+                context.notices.send(match intent.means {
+                    Means::Bmc(..) => Notice::IntentStored { member, record },
+                    Means::Bar { boot, .. } => Notice::BarIntentStored { member, boot, record },
+                });
             }
             (Write::Adopt(record), Ok(Committed::Record(Some(status)))) if status.is_open() => {
                 self.power_off_reading = None;
                 self.power_off_sent_at = None;
-                if let Some((member, _)) = supervisor.in_progress() {
+                if let Some(((member, _), way)) = supervisor.in_progress().zip(supervisor.way()) {
                     let (member, record) = (member.clone(), *record);
-                    context.notices.send(if self.is_bar(record) {
-                        Notice::BarAdopted { member, record }
-                    } else {
-                        Notice::PowerOffAdopted { member, record }
+                    context.notices.send(match way {
+                        Way::Bar => Notice::BarAdopted { member, record },
+                        Way::PowerOff => Notice::PowerOffAdopted { member, record },
                     });
                 }
             }
@@ -273,12 +259,13 @@ impl Reporter {
         is_permitted: bool,
     ) {
         self.report_audit(context, audit);
-        if let Some((member, record)) = supervisor.in_progress().filter(|_| is_permitted) {
+        if let Some(((member, _), way)) =
+            supervisor.in_progress().zip(supervisor.way()).filter(|_| is_permitted)
+        {
             let member = member.clone();
-            context.notices.send(if self.is_bar(record) {
-                Notice::BarPermitted { member }
-            } else {
-                Notice::PermitStored { member }
+            context.notices.send(match way {
+                Way::Bar => Notice::BarPermitted { member },
+                Way::PowerOff => Notice::PermitStored { member },
             });
         }
     }
@@ -286,15 +273,8 @@ impl Reporter {
     fn report_audit(&mut self, context: &WorkerContext, audit: &[AuditRow]) {
         for row in audit {
             self.status.record_audit_row(context.clock.boot(), row);
-            let ends_bar =
-                row.action == AuditAction::PowerOff && row.record.is_some_and(|it| self.is_bar(it));
-            if let Some((outcome, reason)) = row.outcome.zip(row.reason).filter(|_| ends_bar) {
-                context.metrics.record_bar(outcome);
-                context.notices.send(Notice::BarEnded { member: row.member.clone(), outcome, reason });
-            } else {
-                context.metrics.record_audit_row(row);
-                self.report_audit_row(context, row);
-            }
+            context.metrics.record_audit_row(row);
+            self.report_audit_row(context, row);
         }
     }
 
@@ -311,6 +291,10 @@ impl Reporter {
                 }
 
                 Notice::PowerOffEnded { member, outcome, reason }
+            }
+            AuditAction::Bar => {
+                let Some((outcome, reason)) = row.outcome.zip(row.reason) else { return };
+                Notice::BarEnded { member, outcome, reason }
             }
             AuditAction::Fenced => Notice::Fenced { member, kind: row.proof },
             AuditAction::BarPermitted => Notice::BarPermitted { member },
@@ -359,9 +343,7 @@ impl Reporter {
         let member = target.member.clone();
 
         // Without a power-off in progress, the reading is a regular check.
-        let is_check = supervisor
-            .in_progress()
-            .is_none_or(|(subject, record)| *subject != member || self.is_bar(record));
+        let is_check = !supervisor.is_switching_off(&member);
         let unverified = context.bmcs.unverified(target).into_iter();
         let notes: Vec<_> = unverified.map(|(subject, cause)| format!("; {subject}: {cause}")).collect();
         let (JudgedReading { power, reason, detail }, has_changed) =

@@ -337,7 +337,7 @@ impl ProviderSession {
         latest: Option<&Reported>,
         now: BootTime,
     ) -> Result<(), ReasonCode> {
-        if permit.map() != self.target.map {
+        if permit.map() != Some(self.target.map) {
             return Err(ReasonCode::MappingChanged);
         }
         let is_latest = latest.is_some_and(|latest| {

@@ -7,6 +7,7 @@ use apelora_client::api::{
     ServerStatus, Status, StoredProof,
 };
 use apelora_client::{Client, ClientError};
+use apelora_fencing::Way;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::time::format_duration;
 use serde_json::Value;
@@ -240,8 +241,7 @@ fn record_text(record: &FenceRecord) -> String {
         format!("{}: {sentence} {}", reason.code, reason.remedy.as_deref().unwrap_or_default())
     });
     let sent = match record.sent {
-        Some(true) if record.is_bar() => "a bar was, or may have been, sent",
-        Some(true) => "a power-off was, or may have been, sent",
+        Some(true) => &format!("a {} was, or may have been, sent", record.way().noun()),
         Some(false) => "nothing",
         None => "",
     };
@@ -250,9 +250,9 @@ fn record_text(record: &FenceRecord) -> String {
             ("status", record.status.to_string()),
             ("reason", reason.unwrap_or_default()),
             ("sent", sent.to_owned()),
-            match record.is_bar() {
-                true => ("bar", record.target.clone()),
-                false => ("BMC", format!("{} at {}", record.provider, record.target)),
+            match record.way() {
+                Way::Bar => ("bar", record.target.clone()),
+                Way::PowerOff => ("BMC", format!("{} at {}", record.provider, record.target)),
             },
             ("began", whole_seconds(&record.intent_at)),
             ("ended", record.final_at.as_deref().map(whole_seconds).unwrap_or_default()),

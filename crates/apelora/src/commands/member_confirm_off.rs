@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal as _};
 
 use apelora_client::api::{FenceRecord, Member, MemberDetail, ReportedPower};
+use apelora_fencing::Way;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::stored_rows::EvidenceTopic;
 
@@ -86,7 +87,11 @@ fn summary(detail: &MemberDetail) -> String {
         ("last BMC reading", bmc),
     ];
     if let Some(record) = detail.records.first() {
-        rows.push((if record.is_bar() { "last bar" } else { "last power-off" }, last_power_off(record)));
+        let label = match record.way() {
+            Way::PowerOff => "last power-off",
+            Way::Bar => "last bar",
+        };
+        rows.push((label, last_power_off(record)));
     }
     let mut text = format!("{}\n\n", printable(&detail.leader.sentence));
     text.push_str(&format!("You are about to confirm that {name} is off.\n\n"));

@@ -23,7 +23,7 @@ const BMC_CHECK_ACTION: &str = AuditAction::BmcChecked.as_str();
 /// events.
 const ACTIONS_WITH_NOTICE: [&str; 9] = [
     AuditAction::PowerOff.as_str(),
-    "cluster.member.bar",
+    AuditAction::Bar.as_str(),
     AuditAction::BarPermitted.as_str(),
     AuditAction::Fenced.as_str(),
     "cluster.member.recovered",

@@ -586,9 +586,8 @@ fn a_past_decision_is_replayed_from_its_record() {
         incarnation: Incarnation(1),
         uuid: None,
         cloned_uuid: None,
-        means: Means::Bmc(Provider::Redfish),
+        means: Means::Bmc(Provider::Redfish, MapSha::from_bytes([7; 32])),
         target: "10.0.0.12".to_owned(),
-        map: MapSha::from_bytes([7; 32]),
         guard_values: GuardValues {
             offline_for: Duration::from_secs(65),
             members_total: 5,

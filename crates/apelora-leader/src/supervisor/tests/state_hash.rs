@@ -320,6 +320,7 @@ fn hash_power_off(
         record,
         member,
         incarnation,
+        way,
         map,
         mode: _,
         retry_at,
@@ -330,7 +331,7 @@ fn hash_power_off(
     } = power_off;
     sink.add_for(member, ("power_off", sink.record(*record), incarnation));
     sink.add((
-        map.as_bytes(),
+        (way, map),
         now.optional_remaining(*retry_at, limits.loop_guard),
         seen_alive,
         std::mem::discriminant(phase),
@@ -365,7 +366,7 @@ fn hash_power_off(
     }
 }
 
-fn hash_plan(PowerOffPlan { entry: _, dry_run, was_off }: &PowerOffPlan, sink: &mut impl StateSink) {
+fn hash_plan(PowerOffPlan { bmc: _, dry_run, was_off }: &PowerOffPlan, sink: &mut impl StateSink) {
     sink.add((dry_run, was_off));
 }
 
@@ -374,7 +375,7 @@ fn permit_key(permit: &Permit, now: RelativeClock, limits: &Limits) -> Result<u6
 }
 
 fn hash_dialogue(dialogue: &Dialogue, now: RelativeClock, limits: &Limits, sink: &mut impl StateSink) {
-    let Dialogue { entry: _, step, request, last_reading } = dialogue;
+    let Dialogue { bmc: _, step, request, last_reading } = dialogue;
     let step_state = match step {
         DialogueStep::Opening(_) | DialogueStep::Reading(_) => None,
         DialogueStep::Sending { session: _, reads_off } => Some(u64::from(*reads_off)),

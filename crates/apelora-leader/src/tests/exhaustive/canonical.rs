@@ -104,7 +104,7 @@ impl Exploration {
                 s.store.members[&record.member].last_online.zip(record.send_at).is_some_and(|(o, s)| o > s);
             let sent = record.send_at.map(|_| since);
             parts.add_for(&record.member, (i, record.status, record.incarnation, record.epoch, owner, sent));
-            parts.add((record.map.as_bytes(), record.status));
+            parts.add((record.way, record.map, record.status));
         }
         for w in order {
             let worker = &s.workers[w];

@@ -176,7 +176,7 @@ impl Exploration {
         let lease = s.store.lease;
         let covered = lease.epoch == worker.epoch && lease.expires_at >= s.db() + self.limits.send_deadline;
         let record = s.store.records.iter().find(|r| r.status.is_open()).cloned();
-        let mapped = record.as_ref().is_some_and(|r| self.maps[map].sha() == Some(r.map));
+        let mapped = record.as_ref().is_some_and(|r| self.maps[map].sha() == r.map);
         let own = record.is_some_and(|r| {
             r.status == RecordStatus::Sent && self.index(&r.member) == m && r.epoch == worker.epoch
         });

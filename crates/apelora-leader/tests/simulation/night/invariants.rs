@@ -15,7 +15,7 @@ use apelora_fencing::write::{
     AuditAction, AuditRow, CheckFinding, CommitError, Committed, FinalRecord, LockTakeover, NewProof,
     ObservedMember, ProofSource, Write,
 };
-use apelora_fencing::{Epoch, MemberName, ReasonCode, RecordId};
+use apelora_fencing::{Epoch, MemberName, ReasonCode, RecordId, Way};
 use apelora_leader::event::Pass;
 
 use super::excuses::Testimony;
@@ -282,7 +282,7 @@ impl Invariants {
         let member_of = |id: RecordId| {
             store.records.iter().find(|r| r.id == id).map(|r| r.member.clone()).expect("a stored record")
         };
-        let is_bar = |id: RecordId| store.records.iter().any(|r| r.id == id && r.is_bar());
+        let is_bar = |id: RecordId| store.records.iter().any(|r| r.id == id && r.way == Way::Bar);
         match write {
             Write::Intent(intent) => drop(self.opened_at.insert(intent.record, now)),
             // For the invariants, a power-off counts as sent once its permit is committed.
@@ -349,7 +349,7 @@ impl Invariants {
         }
         for row in rows {
             match row.action {
-                AuditAction::PowerOff => {
+                AuditAction::PowerOff | AuditAction::Bar => {
                     self.count(row.reason.map_or("no reason", ReasonCode::as_str));
                     if let Some(record) = row.record {
                         *self.finals.entry(record).or_default() += 1;

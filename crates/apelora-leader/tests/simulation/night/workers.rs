@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{SendAnswer, SendPermit, SendReport};
 use apelora_fencing::write::{CommitError, Write};
-use apelora_fencing::{BootTime, Epoch, HolderId, Limits, MemberName, ReasonCode, RecordId, Ticket};
+use apelora_fencing::{BootTime, Epoch, HolderId, Limits, MemberName, ReasonCode, RecordId, Ticket, Way};
 use apelora_leader::event::{BmcError, Effect, EffectOutcome, Event, Pass, ReadDone, StepDownCause, Target};
 use apelora_leader::recovery::RecoveryEvent;
 use apelora_leader::situation::PowerLock;
@@ -587,7 +587,7 @@ impl Night {
             self.invariants.check("DRY-RUN", is_enabled, || format!("a permit at {now}"));
             #[expect(clippy::disallowed_methods, reason = "this is the leader of the simulation")]
             let permit = request.clone().committed();
-            let is_bar = self.store.records.iter().any(|it| it.id == request.record() && it.is_bar());
+            let is_bar = self.store.records.iter().any(|it| it.id == request.record() && it.way == Way::Bar);
             self.workers[w].permit = (!is_bar).then_some(permit);
         }
         if matches!(write, Write::Final(_)) {

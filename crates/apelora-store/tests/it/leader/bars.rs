@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use apelora_fencing::bmc_map::MapSha;
 use apelora_fencing::ids::{Incarnation, RecordId};
 use apelora_fencing::network_lease::ValveGap;
 use apelora_fencing::proof_kind::ProofKind;
@@ -13,7 +12,7 @@ use apelora_fencing::write::{
     CommitError, Committed, Contradiction, Evidence, EvidenceKind, FinalRecord, Intent, Means, NewProof,
     ProofSource, RecordOutcome, Withdrawal,
 };
-use apelora_fencing::{MemberName, OpenEnum, ReasonCode, Write};
+use apelora_fencing::{MemberName, OpenEnum, ReasonCode, Way, Write};
 use apelora_sharing::{Head, HostReport, ListedHost, Role};
 use apelora_store::{AuditRecord, LeaderHandle, Store};
 use serde_json::Value;
@@ -25,13 +24,7 @@ use crate::lab::{make_node, on_every_engine, stamp, system};
 
 fn bar_intent(record: RecordId, boot_age: Option<Duration>) -> Write {
     let means = Means::Bar { boot: 4, boot_age };
-    Write::Intent(Intent {
-        means,
-        uuid: None,
-        target: "boot 4".into(),
-        map: MapSha::NONE,
-        ..intent("a", 1, record)
-    })
+    Write::Intent(Intent { means, uuid: None, target: "boot 4".into(), ..intent("a", 1, record) })
 }
 
 /// Opens and permits a bar of the member `a`.
@@ -71,7 +64,11 @@ async fn a_bar_gives_its_proof_until_a_new_boot_and_nothing_is_said_to_be_switch
         let stored = store.persisted(&config()).await.unwrap();
         assert_eq!((stored.sends.len(), stored.bars.len()), (0, 1));
         let (row, steps) = store.fence_record(record).await.unwrap().unwrap();
-        assert!(row.is_bar() && row.status == RecordStatus::Fenced && row.first_off_at.is_none(), "{row:?}");
+        assert_eq!(
+            (row.way, row.provider.as_str(), &row.mapping_sha256),
+            (Way::Bar, "network-lease", &"0".repeat(64))
+        );
+        assert!(row.status == RecordStatus::Fenced && row.first_off_at.is_none(), "{row:?}");
         assert_eq!(steps.last().unwrap().kind, OpenEnum::Known(EvidenceTopic::Lease));
 
         let (member, incarnation) = ("a".into(), Incarnation(1));

@@ -16,10 +16,10 @@ pub fn map_sha(other: bool) -> MapSha {
 
 /// Returns a permit request for `record`. `other_map` selects which of the two test BMC maps it uses.
 pub fn request(record: RecordId, other_map: bool) -> PermitRequest {
-    PermitRequest::new(record, map_sha(other_map), UNTIL)
+    PermitRequest::new(record, Some(map_sha(other_map)), UNTIL)
 }
 
 /// Returns the permit request of a bar.
 pub fn bar_request(record: RecordId) -> PermitRequest {
-    PermitRequest::new(record, MapSha::NONE, UNTIL)
+    PermitRequest::new(record, None, UNTIL)
 }

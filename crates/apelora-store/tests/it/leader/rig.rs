@@ -104,9 +104,8 @@ pub fn intent(member: &str, incarnation: u64, record: RecordId) -> Intent {
         member: member.into(),
         incarnation: Incarnation(incarnation),
         uuid: Some(uuid(7)),
-        means: Means::Bmc(Provider::Redfish),
+        means: Means::Bmc(Provider::Redfish, map_sha(false)),
         target: "10.0.0.11:443/redfish/v1/Systems/1".into(),
-        map: map_sha(false),
         guard_values: GuardValues {
             offline_for: secs(35),
             members_total: 4,

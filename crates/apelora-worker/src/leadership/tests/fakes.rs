@@ -600,7 +600,7 @@ impl BmcSession for FakeSession {
             let began = clock.boot();
             let member = &self.target.member;
             assert_eq!(reading.session(), self.ticket, "a reading of another session");
-            assert_eq!(permit.map(), self.target.map, "a permit for another map");
+            assert_eq!(permit.map(), Some(self.target.map), "a permit for another map");
             if !permit.allows(began) {
                 let answer = SendAnswer::NotSent(ReasonCode::PermitExpired);
                 return SendReport { began, ended: began, answer, retry_after: None, detail: String::new() };
