@@ -6,7 +6,7 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
-use apelora_fencing::decision_input::{LeaseFacts, MemberFacts, ViewFacts, World};
+use apelora_fencing::decision_input::{LeaderLeaseFacts, MemberFacts, ViewFacts, World};
 use apelora_fencing::{Limits, decide};
 
 fn world(members: usize) -> World {
@@ -29,7 +29,7 @@ fn world(members: usize) -> World {
             leader_online: true,
             healing: Healing::Off,
         },
-        lease: LeaseFacts { held: true, remaining: Duration::from_secs(20) },
+        lease: LeaderLeaseFacts { held: true, remaining: Duration::from_secs(20) },
         mapping_valid: true,
         open: None,
         history_gap: None,

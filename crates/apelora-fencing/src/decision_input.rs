@@ -23,7 +23,7 @@ pub struct World {
     /// Facts about the cluster's member list.
     pub view: ViewFacts,
     /// The leader lease of this worker.
-    pub lease: LeaseFacts,
+    pub lease: LeaderLeaseFacts,
     /// Whether the BMC map is valid. If no map is configured, that counts as a valid, empty map.
     pub mapping_valid: bool,
     /// The member whose power-off is in progress (has an open record), if any.
@@ -75,7 +75,7 @@ pub struct ViewFacts {
 /// The leader lease of this worker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct LeaseFacts {
+pub struct LeaderLeaseFacts {
     /// Whether this worker holds the lease.
     pub held: bool,
     /// The time left until this worker must stop acting as leader, unless it renews the leader lease.

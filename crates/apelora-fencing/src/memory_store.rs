@@ -15,7 +15,7 @@ use crate::bmc_map::MapSha;
 use crate::identity::{OwnUuid, SystemUuid};
 use crate::ids::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId};
 use crate::limits::Limits;
-use crate::proof_kind::{LeaseRule, ProofKind};
+use crate::proof_kind::{NetworkLeaseRule, ProofKind};
 use crate::reason::ReasonCode;
 use crate::stored_rows::{Boot, BootSign, OpenRecord, RecordStatus, SendRow, StoredState, ValveSign};
 use crate::write::{
@@ -608,7 +608,7 @@ impl MemoryStore {
             Contradiction::Reads(_) if proof.kind.rules().outlasts_power_on => false,
             Contradiction::Reads(_) => proof.kind.rules().includes_off_reading || row.boot.was_off(),
             Contradiction::NewBoot => true,
-            Contradiction::NoValve => proof.kind.rules().network_lease == LeaseRule::IsBar,
+            Contradiction::NoValve => proof.kind.rules().network_lease == NetworkLeaseRule::IsBar,
             Contradiction::FellSilent(_) => proof.kind.rules().may_hit_another_server,
         };
         if !is_contradicted {

@@ -15,7 +15,7 @@ pub const LATE_PORT_TIME: Duration = Duration::from_secs(120);
 
 /// What a pass knows about the network lease while it is switched on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LeaseInput {
+pub struct NetworkLeaseInput {
     /// Whether all workers and servers know the proof `cut-off`.
     pub is_known_to_all: bool,
     /// From `Recovery::cut_off_plans`. A member is missing while it has no plan.

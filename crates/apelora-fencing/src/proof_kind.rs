@@ -26,7 +26,7 @@ pub enum ProofKind {
 
 /// What a proof has to do with the network lease of a member that is armed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeaseRule {
+pub enum NetworkLeaseRule {
     /// Nothing.
     Ignores,
     /// The leader bars the member's boot, and the restarts do not wait for that.
@@ -62,7 +62,7 @@ pub struct ProofRules {
     /// Whether it covers instances that a closed valve may not stop.
     pub stops_everything: bool,
     /// What it has to do with the network lease. Unless it ignores that, a new boot of the member ends it.
-    pub network_lease: LeaseRule,
+    pub network_lease: NetworkLeaseRule,
     /// When restarts wait for another reading of the BMC.
     pub recheck: Recheck,
     /// Whether it may be about another server, if the BMC map is wrong.
@@ -100,7 +100,7 @@ impl ProofKind {
                 shows_no_power: true,
                 outlasts_power_on: false,
                 stops_everything: true,
-                network_lease: LeaseRule::BarsAndWaits,
+                network_lease: NetworkLeaseRule::BarsAndWaits,
                 recheck: Recheck::Always,
                 may_hit_another_server: true,
                 overrules_signs_of_life: false,
@@ -116,7 +116,7 @@ impl ProofKind {
                 shows_no_power: false,
                 outlasts_power_on: false,
                 stops_everything: true,
-                network_lease: LeaseRule::Ignores,
+                network_lease: NetworkLeaseRule::Ignores,
                 recheck: Recheck::AfterGap,
                 may_hit_another_server: false,
                 overrules_signs_of_life: false,
@@ -132,7 +132,7 @@ impl ProofKind {
                 shows_no_power: true,
                 outlasts_power_on: false,
                 stops_everything: true,
-                network_lease: LeaseRule::Bars,
+                network_lease: NetworkLeaseRule::Bars,
                 recheck: Recheck::AfterOffOrGap,
                 may_hit_another_server: false,
                 overrules_signs_of_life: true,
@@ -148,7 +148,7 @@ impl ProofKind {
                 shows_no_power: false,
                 outlasts_power_on: true,
                 stops_everything: false,
-                network_lease: LeaseRule::IsBar,
+                network_lease: NetworkLeaseRule::IsBar,
                 recheck: Recheck::Never,
                 may_hit_another_server: false,
                 overrules_signs_of_life: false,

@@ -18,7 +18,7 @@ use thiserror::Error;
 use crate::OpenEnum;
 use crate::cluster_view::{Healing, ListedStatus, NewConnection};
 use crate::decide::{Action, Decision, Verdict, decide};
-use crate::decision_input::{LeaseFacts, MemberFacts, ViewFacts, World};
+use crate::decision_input::{LeaderLeaseFacts, MemberFacts, ViewFacts, World};
 use crate::guard::Guard;
 use crate::ids::MemberName;
 use crate::limits::Limits;
@@ -179,7 +179,7 @@ impl CaseInput {
                 leader_online: true,
                 healing: Healing::Off,
             },
-            lease: LeaseFacts {
+            lease: LeaderLeaseFacts {
                 held: self.lease_held,
                 remaining: duration("lease_remaining_s", self.lease_remaining_s)?,
             },

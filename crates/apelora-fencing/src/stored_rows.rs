@@ -385,7 +385,7 @@ impl StoredState {
     /// Returns the storage leases recorded for `member`, except those named after another member's hardware.
     ///
     /// Truncated host names can be equal, so swapped host ids may show only in the UUID before them.
-    pub fn own_leases(&self, member: &MemberName) -> Vec<RecordedLease> {
+    pub fn own_storage_leases(&self, member: &MemberName) -> Vec<RecordedLease> {
         let Some(own) = self.members.get(member) else { return Vec::new() };
         let others =
             self.members.values().filter_map(|row| row.hardware).filter(|uuid| Some(*uuid) != own.hardware);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use apelora_fencing::bmc_map::{MapEntry, MapState};
 use apelora_fencing::cluster_view::{ClusterView, ListedMember, ListedStatus, SecondView};
 use apelora_fencing::decision_input::{
-    BmcPause, HardwareMatch, LastSignOfLife, LeaseFacts, MemberFacts, ViewFacts, World,
+    BmcPause, HardwareMatch, LastSignOfLife, LeaderLeaseFacts, MemberFacts, ViewFacts, World,
 };
 use apelora_fencing::identity::SystemUuid;
 use apelora_fencing::stored_rows::{MemberRow, StoredState};
@@ -26,7 +26,7 @@ pub(crate) struct WorldInputs<'a> {
     pub(crate) settings: &'a SupervisorSettings,
     pub(crate) tracker: &'a MemberTracker,
     pub(crate) logins: &'a LoginBackoff,
-    pub(crate) lease_left: Duration,
+    pub(crate) leader_lease_left: Duration,
     /// The member whose power-off record is open, according to the database or to this leader's memory.
     pub(crate) open: Option<MemberName>,
 }
@@ -74,7 +74,7 @@ pub(crate) fn build_world(pass: &Pass, stored: &StoredState, inputs: &WorldInput
             leader_online: view.is_some_and(ClusterView::leader_is_alive),
             healing: pass.healing,
         },
-        lease: LeaseFacts { held: true, remaining: inputs.lease_left },
+        lease: LeaderLeaseFacts { held: true, remaining: inputs.leader_lease_left },
         mapping_valid: pass.map != MapState::Invalid,
         open: inputs.open.clone(),
         history_gap: stored.history_gap,

@@ -9,7 +9,7 @@ use apelora_fencing::cluster_view::{
     ClusterView, Healing, MemberReport, NewConnection, SecondView, ViewError,
 };
 use apelora_fencing::ids::ClusterId;
-use apelora_fencing::network_lease::LeaseInput;
+use apelora_fencing::network_lease::NetworkLeaseInput;
 use apelora_fencing::proof::{Reading, Reported, SendReport};
 use apelora_fencing::storage_lease::LeaseReading;
 use apelora_fencing::stored_rows::StoredState;
@@ -60,9 +60,9 @@ pub struct Pass {
     /// What members report about themselves. A member is missing if nothing is known about it.
     pub reports: BTreeMap<MemberName, MemberReport>,
     /// The lease readings of all lockspaces that could be read.
-    pub leases: Vec<LeaseReading>,
+    pub storage_leases: Vec<LeaseReading>,
     /// What is known about the network lease; `None` while it is off.
-    pub network_lease: Option<LeaseInput>,
+    pub network_lease: Option<NetworkLeaseInput>,
     /// The fencing state stored in the database; `None` if it could not be read.
     pub stored: Option<StoredState>,
     /// The BMC map.
@@ -177,7 +177,7 @@ pub enum Effect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum StepDownCause {
     /// The leader lease has expired according to the worker's own clock.
-    LeaseExpired,
+    LeaderLeaseExpired,
     /// A write found that another worker has become leader, or this worker lost the leader lease.
     Deposed,
     /// The cluster reports the worker's own host as Offline. The worker must not try to lead until that host

@@ -150,7 +150,7 @@ impl Situation<'_> {
             let unprotected = Condition::new(MemberState::Unprotected, format!("running, but {cause}"));
             unprotected.with_needs_person(true).with_reason(reason.as_str())
         };
-        let without_bmc = |reason: ReasonCode, cause: String| match self.is_protected_by_lease() {
+        let without_bmc = |reason: ReasonCode, cause: String| match self.is_protected_by_network_lease() {
             true => unprotected(reason, cause).with_clause("only its network lease protects it"),
             false => unprotected(reason, cause),
         };

@@ -180,7 +180,7 @@ impl StatusBuilder {
                 .map(|it| MemberStatus { forecast: forecasts.remove(&it.member), ..it })
                 .collect(),
             settings: Vec::new(),
-            lease_problems: supervisor.lease_problems(),
+            lease_problems: supervisor.storage_lease_problems(),
             roster_problem: None,
             capacity: recovery.capacity().cloned(),
             product: self.notes.product.unwrap_or_default(),
@@ -255,7 +255,7 @@ impl StatusBuilder {
             was_sent_power_off: (was_sent || is_known_unsent).then_some(was_sent),
             instances,
             forecast: None,
-            network_lease: supervisor.lease_status(now, name),
+            network_lease: supervisor.network_lease_status(now, name),
             away: away_instances(supervisor, recovery, name),
         })
     }

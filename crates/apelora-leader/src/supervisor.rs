@@ -6,8 +6,8 @@ pub(crate) mod cut_off;
 mod dispatch;
 mod foresight;
 pub(crate) mod history;
-mod lease_status;
 mod member_view;
+mod network_lease_status;
 mod outage;
 mod pass;
 mod pass_timing;
@@ -64,7 +64,7 @@ pub struct SupervisorSettings {
     /// Whether to do the same until somebody has used `apelora enable` or `disable` (`APELORA_DRY_RUN`).
     pub dry_run_setting: bool,
     /// The configuration of the storage leases (`APELORA_SANLOCK_HOSTS`).
-    pub leases: LeaseConfig,
+    pub storage_leases: LeaseConfig,
     /// Whether to tell sanlock that a switched-off member is dead (`APELORA_SANLOCK_TAKEOVER`).
     pub take_over_locks: bool,
 }
@@ -123,7 +123,7 @@ pub struct Supervisor {
     stale_passes: Ticket,
     tracker: MemberTracker,
     logins: LoginBackoff,
-    lease_watch: LeaseWatch,
+    storage_lease_watch: LeaseWatch,
     agents: Agents,
     writes: WriteQueue,
     power_off: Option<PowerOff>,
@@ -156,7 +156,7 @@ impl Supervisor {
             stale_passes: Ticket(0),
             tracker: MemberTracker { latest_view_at: now, ..MemberTracker::default() },
             logins: LoginBackoff::default(),
-            lease_watch: LeaseWatch::default(),
+            storage_lease_watch: LeaseWatch::default(),
             agents: Agents::default(),
             writes: WriteQueue::default(),
             power_off: None,
@@ -245,12 +245,16 @@ impl Supervisor {
     }
 
     /// Returns one sentence for each lockspace whose leases are unusable, or whose locks cannot be taken over.
-    pub fn lease_problems(&self) -> Vec<String> {
+    pub fn storage_lease_problems(&self) -> Vec<String> {
         // Leases are observed only together with the member list.
         let Some(view) = self.view() else { return Vec::new() };
         let names = view.members().iter().map(|listed| &listed.name);
         let running: Vec<_> = names.filter(|name| self.member(name).is_up()).collect();
-        self.lease_watch.problems(&self.settings.leases, &running, self.settings.take_over_locks)
+        self.storage_lease_watch.problems(
+            &self.settings.storage_leases,
+            &running,
+            self.settings.take_over_locks,
+        )
     }
 
     /// Whether the next pass should probe each member directly, at its own address.

@@ -1,7 +1,7 @@
 //! Compares `docs/fencing.md` and `docs/reasons.md` with the code.
 
 use apelora_fencing::guard::Finding;
-use apelora_fencing::proof_kind::{LeaseRule, ProofKind, ProofRules, Recheck};
+use apelora_fencing::proof_kind::{NetworkLeaseRule, ProofKind, ProofRules, Recheck};
 use apelora_fencing::reason::ReasonCode;
 use apelora_fencing::{Limits, decide};
 
@@ -36,10 +36,10 @@ fn the_table_of_proofs_is_that_of_the_rules() {
             _ => "after an Off",
         }),
         ("an [armed](network-lease.md) member", |rules| match rules.network_lease {
-            LeaseRule::Ignores => "is not barred",
-            LeaseRule::Bars => "is barred; restarts do not wait",
-            LeaseRule::BarsAndWaits => "is barred; restarts wait for the end of its lease",
-            LeaseRule::IsBar => "is barred; a majority confirms that for each start",
+            NetworkLeaseRule::Ignores => "is not barred",
+            NetworkLeaseRule::Bars => "is barred; restarts do not wait",
+            NetworkLeaseRule::BarsAndWaits => "is barred; restarts wait for the end of its lease",
+            NetworkLeaseRule::IsBar => "is barred; a majority confirms that for each start",
         }),
         ("restarts instances that a closed valve may not stop", |rules| yes(rules.stops_everything)),
         ("shows that the server had no power", |rules| yes(rules.shows_no_power)),

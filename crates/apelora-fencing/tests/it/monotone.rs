@@ -7,7 +7,9 @@ use std::time::Duration;
 use apelora_fencing::cluster_view::SignOfLife;
 use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
 use apelora_fencing::decide::{Action, decide};
-use apelora_fencing::decision_input::{BmcPause, LastSignOfLife, LeaseFacts, MemberFacts, ViewFacts, World};
+use apelora_fencing::decision_input::{
+    BmcPause, LastSignOfLife, LeaderLeaseFacts, MemberFacts, ViewFacts, World,
+};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::reason::ReasonCode;
 use apelora_fencing::{Limits, MemberName};
@@ -68,7 +70,7 @@ fn world() -> impl Strategy<Value = World> {
                 leader_online: flags[2],
                 healing: if flags[3] { Healing::Off } else { Healing::On },
             },
-            lease: LeaseFacts { held: flags[4], remaining },
+            lease: LeaderLeaseFacts { held: flags[4], remaining },
             mapping_valid: flags[5],
             open: None,
             history_gap: gap,

@@ -93,7 +93,7 @@ pub(super) struct Proof {
     /// Whether the database knows that the member was seen alive.
     is_life_stored: bool,
     /// For each lockspace, the first timestamp of the member's storage lease that must not change any more.
-    lease_timestamps: BTreeMap<String, u64>,
+    storage_lease_timestamps: BTreeMap<String, u64>,
 }
 
 impl Proof {
@@ -101,7 +101,7 @@ impl Proof {
     fn review_gap(&mut self, now: BootTime, member: MemberView<'_>) {
         let off_until = member.off_readings().map(|(_, last)| last + READING_LIFETIME);
         self.gap.take_if(|(end, _)| {
-            Some(*end) <= off_until.max(member.lease_dead_at()).max(member.cut_off_at(now))
+            Some(*end) <= off_until.max(member.storage_lease_dead_at()).max(member.cut_off_at(now))
         });
         if let Some((end, obstacle)) = &mut self.gap
             && now.since(*end) >= CONFIRMATION_TIME
@@ -183,7 +183,7 @@ impl OldServer {
             gap: None,
             ignores_answers: stored.kind.rules().overrules_signs_of_life && !stored.seen_alive,
             is_life_stored: false,
-            lease_timestamps: BTreeMap::new(),
+            storage_lease_timestamps: BTreeMap::new(),
         });
         let proof = self.proof.insert(proof);
         proof.row.recovery_started |= stored.recovery_started;
@@ -288,9 +288,9 @@ impl OldServer {
         else {
             return;
         };
-        let mut timestamps = cx.supervisor.member(member).lease_timestamps(proof.proven_at);
+        let mut timestamps = cx.supervisor.member(member).storage_lease_timestamps(proof.proven_at);
         if timestamps.any(|(lockspace, timestamp)| {
-            *proof.lease_timestamps.entry(lockspace.clone()).or_insert(timestamp) != timestamp
+            *proof.storage_lease_timestamps.entry(lockspace.clone()).or_insert(timestamp) != timestamp
         }) {
             proof.row.seen_alive = true;
             self.store_sign_of_life(cx, member);

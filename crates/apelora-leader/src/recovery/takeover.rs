@@ -83,7 +83,7 @@ impl Takeover {
     fn due(&self, cx: &RecoveryContext<'_>, member: &MemberName, server: &OldServer) -> Option<LockTakeover> {
         let proof = server.proof_for_takeover().filter(|_| !cx.supervisor.is_dry_run())?;
         let (incarnation, leases) =
-            (proof.row.incarnation, cx.supervisor.member(member).abandoned_leases(proof.proven_at));
+            (proof.row.incarnation, cx.supervisor.member(member).abandoned_storage_leases(proof.proven_at));
         let has_permit =
             |lease: &RecordedLease| matches!(&self.step, Step::Permitted(it, _) if it.lease == *lease);
         let may_try = |lease: &RecordedLease| has_permit(lease) || self.attempts_left.get(lease) != Some(&0);

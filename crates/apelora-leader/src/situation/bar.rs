@@ -12,7 +12,7 @@ use super::{Condition, MemberState, Situation};
 
 impl Situation<'_> {
     /// Whether the member is armed, and a bar would restart all that a power-off would.
-    pub(super) fn is_protected_by_lease(&self) -> bool {
+    pub(super) fn is_protected_by_network_lease(&self) -> bool {
         self.verdict.network_lease == Some(Ok(()))
             && self.world.view.healing == Healing::Off
             && self.instances.iter().all(|it| it.valve_gap.is_none() || it.plan != PlanKind::Restart)

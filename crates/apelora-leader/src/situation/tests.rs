@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use apelora_fencing::cluster_view::Healing;
 use apelora_fencing::decide::decide;
-use apelora_fencing::decision_input::{LeaseFacts, ViewFacts};
+use apelora_fencing::decision_input::{LeaderLeaseFacts, ViewFacts};
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::{Incarnation, Limits, MemberName, ProofKind};
 
@@ -48,7 +48,7 @@ impl MemberCase {
         let world = World {
             fence_after: secs(30),
             view,
-            lease: LeaseFacts { held: true, remaining: secs(25) },
+            lease: LeaderLeaseFacts { held: true, remaining: secs(25) },
             mapping_valid: true,
             open: None,
             history_gap: None,

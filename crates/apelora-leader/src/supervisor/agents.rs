@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::is_minority;
-use apelora_fencing::network_lease::{CutOffPlan, LATE_PORT_TIME, LeaseInput, Unarmed};
+use apelora_fencing::network_lease::{CutOffPlan, LATE_PORT_TIME, NetworkLeaseInput, Unarmed};
 use apelora_fencing::stored_rows::MemberRow;
 use apelora_fencing::{BootTime, MemberName, Ticket, Way};
 use apelora_lease::{QUOTE_VALID, Round, SILENCE};
@@ -23,7 +23,7 @@ const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Agents {
     /// What the latest pass has read; `None` while the lease is off.
-    pub(super) input: Option<Arc<LeaseInput>>,
+    pub(super) input: Option<Arc<NetworkLeaseInput>>,
     /// The round in flight, and when it began.
     awaited: Option<(Ticket, BootTime)>,
     /// When the latest finished round began, and its answers.

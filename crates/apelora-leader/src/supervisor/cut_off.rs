@@ -6,7 +6,7 @@ use std::time::Duration;
 use apelora_fencing::cluster_view::{ClusterView, ListedStatus};
 use apelora_fencing::decision_input::World;
 use apelora_fencing::network_lease::{BarFacts, CutOffPlan};
-use apelora_fencing::proof_kind::LeaseRule;
+use apelora_fencing::proof_kind::NetworkLeaseRule;
 use apelora_fencing::stored_rows::{Boot, MemberRow, ProofRow, StoredState};
 use apelora_fencing::write::{Contradiction, NewProof, ProofSource, Withdrawal, Write};
 use apelora_fencing::{BootTime, Incarnation, MemberName};
@@ -152,11 +152,11 @@ impl Supervisor {
             let lacks_valve = self.is_valve_missing(&member);
             let is_permitted = bar.is_some_and(|bar| bar.is_permitted);
             // The proof `cut-off` begins no bar. It completes its own if peers that have missed it are needed.
-            let may_bar = |boot: u64| bar.map_or(rule != LeaseRule::IsBar, |bar| bar.boot == boot);
+            let may_bar = |boot: u64| bar.map_or(rule != NetworkLeaseRule::IsBar, |bar| bar.boot == boot);
             match standing {
-                _ if rule == LeaseRule::Ignores => {}
+                _ if rule == NetworkLeaseRule::Ignores => {}
                 _ if has_booted => self.withdraw(member, incarnation, Contradiction::NewBoot),
-                _ if rule == LeaseRule::IsBar && lacks_valve => {
+                _ if rule == NetworkLeaseRule::IsBar && lacks_valve => {
                     self.withdraw(member, incarnation, Contradiction::NoValve);
                 }
                 Standing::Barred(_) | Standing::CutOff => {
@@ -232,12 +232,12 @@ impl Supervisor {
     /// Whether the restarts after `proof` must wait for the member's network lease.
     pub(super) fn awaits_network_lease(&self, now: BootTime, member: &MemberName, proof: &ProofRow) -> bool {
         match (proof.kind.rules().network_lease, self.standing(now, member)) {
-            (LeaseRule::Ignores | LeaseRule::Bars, _) | (_, Standing::CutOff) => false,
-            (LeaseRule::IsBar, _) => true,
-            (LeaseRule::BarsAndWaits, _) if self.agents.input.is_none() => false,
-            (LeaseRule::BarsAndWaits, Standing::Released) => false,
-            (LeaseRule::BarsAndWaits, Standing::Barred(_)) => true,
-            (LeaseRule::BarsAndWaits, Standing::Armed(_) | Standing::Unknown) => {
+            (NetworkLeaseRule::Ignores | NetworkLeaseRule::Bars, _) | (_, Standing::CutOff) => false,
+            (NetworkLeaseRule::IsBar, _) => true,
+            (NetworkLeaseRule::BarsAndWaits, _) if self.agents.input.is_none() => false,
+            (NetworkLeaseRule::BarsAndWaits, Standing::Released) => false,
+            (NetworkLeaseRule::BarsAndWaits, Standing::Barred(_)) => true,
+            (NetworkLeaseRule::BarsAndWaits, Standing::Armed(_) | Standing::Unknown) => {
                 // A confirmed bar holds although the peers have stopped reporting.
                 match self.bar_of(member, proof).and_then(|bar| bar.confirmed_at) {
                     Some(confirmed_at) => now < confirmed_at + SECOND_WITNESS_TIME,

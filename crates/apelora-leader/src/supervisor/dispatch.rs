@@ -30,7 +30,7 @@ impl Supervisor {
             self.leadership.deadline = self.leadership.deadline.max(deadline);
         }
         if now >= self.leadership.deadline {
-            return self.step_down(StepDownCause::LeaseExpired);
+            return self.step_down(StepDownCause::LeaderLeaseExpired);
         }
         match event {
             Event::Lost => return self.step_down(StepDownCause::Deposed),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::decide::{Verdict, judge};
-use apelora_fencing::decision_input::{HardwareMatch, LeaseFacts, MemberFacts, World};
+use apelora_fencing::decision_input::{HardwareMatch, LeaderLeaseFacts, MemberFacts, World};
 use apelora_fencing::forecast::{Doubt, Forecast, Gap};
 use apelora_fencing::guard::MemberCounts;
 use apelora_fencing::identity::OwnUuid;
@@ -29,7 +29,7 @@ impl Supervisor {
         let Some(latest) = &self.latest else { return BTreeMap::new() };
         let mut world = World::clone(&latest.world);
         // Power-offs take turns, and the lease is renewed.
-        (world.open, world.lease) = (None, LeaseFacts { held: true, remaining: self.limits.lease_ttl });
+        (world.open, world.lease) = (None, LeaderLeaseFacts { held: true, remaining: self.limits.lease_ttl });
         let is_busy = is_restarting || self.has_open_failure(latest);
         let running =
             latest.world.members.iter().enumerate().filter(|(_, facts)| self.member(&facts.name).is_up());
@@ -61,10 +61,10 @@ impl Supervisor {
             let memory = (is_overdue && is_room_assumed).then_some(Gap::Memory);
             let is_possible = |kind: &ProofKind| match kind {
                 ProofKind::PowerOff => refusals.is_empty(),
-                ProofKind::LeaseDead => self.lease_watch.could_prove(
-                    &self.settings.leases,
+                ProofKind::LeaseDead => self.storage_lease_watch.could_prove(
+                    &self.settings.storage_leases,
                     &facts.name,
-                    &latest.stored.own_leases(&facts.name),
+                    &latest.stored.own_storage_leases(&facts.name),
                 ),
                 ProofKind::Person => false,
                 ProofKind::CutOff => {

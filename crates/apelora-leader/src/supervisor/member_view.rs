@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::{ListedMember, ListedStatus, SignOfLife};
-use apelora_fencing::proof_kind::LeaseRule;
+use apelora_fencing::proof_kind::NetworkLeaseRule;
 use apelora_fencing::storage_lease::RecordedLease;
 use apelora_fencing::stored_rows::{MemberRow, ProofRow};
 use apelora_fencing::{BootTime, Incarnation, MemberName};
@@ -156,12 +156,12 @@ impl<'a> MemberView<'a> {
     }
 
     /// When the latest pass has found its storage leases dead, as a proof requires.
-    pub(crate) fn lease_dead_at(self) -> Option<BootTime> {
-        let Supervisor { lease_watch, settings, .. } = self.supervisor;
-        lease_watch.dead_proof(
-            &settings.leases,
+    pub(crate) fn storage_lease_dead_at(self) -> Option<BootTime> {
+        let Supervisor { storage_lease_watch, settings, .. } = self.supervisor;
+        storage_lease_watch.dead_proof(
+            &settings.storage_leases,
             self.name,
-            &self.supervisor.stored()?.own_leases(self.name),
+            &self.supervisor.stored()?.own_storage_leases(self.name),
         )?;
         self.supervisor.decided_at()
     }
@@ -186,37 +186,44 @@ impl<'a> MemberView<'a> {
     pub(crate) fn awaits_round_after(self, at: BootTime) -> bool {
         let agents = &self.supervisor.agents;
         let relies = self.proof().is_some_and(|proof| match proof.kind.rules().network_lease {
-            LeaseRule::IsBar => true,
-            LeaseRule::BarsAndWaits => agents.input.is_some(),
-            LeaseRule::Ignores | LeaseRule::Bars => false,
+            NetworkLeaseRule::IsBar => true,
+            NetworkLeaseRule::BarsAndWaits => agents.input.is_some(),
+            NetworkLeaseRule::Ignores | NetworkLeaseRule::Bars => false,
         });
         relies && agents.asked_at() <= Some(at)
     }
 
     /// Whether the network lease is on, and neither a BMC nor a storage lease could prove it off.
     pub(crate) fn has_only_network_lease(self) -> bool {
-        let Supervisor { latest, lease_watch, settings, .. } = self.supervisor;
+        let Supervisor { latest, storage_lease_watch, settings, .. } = self.supervisor;
         self.supervisor.has_network_lease()
             && latest.as_ref().is_some_and(|latest| {
                 latest.map.entry(self.name).is_none()
-                    && !lease_watch.could_prove(
-                        &settings.leases,
+                    && !storage_lease_watch.could_prove(
+                        &settings.storage_leases,
                         self.name,
-                        &latest.stored.own_leases(self.name),
+                        &latest.stored.own_storage_leases(self.name),
                     )
             })
     }
 
     /// The timestamps of its storage leases that cannot predate a power-off at `off_at`, by lockspace.
-    pub(crate) fn lease_timestamps(self, off_at: BootTime) -> impl Iterator<Item = (&'a String, u64)> {
-        self.supervisor.lease_watch.timestamps_after(&self.supervisor.settings.leases, self.name, off_at)
+    pub(crate) fn storage_lease_timestamps(
+        self,
+        off_at: BootTime,
+    ) -> impl Iterator<Item = (&'a String, u64)> {
+        self.supervisor.storage_lease_watch.timestamps_after(
+            &self.supervisor.settings.storage_leases,
+            self.name,
+            off_at,
+        )
     }
 
     /// Its storage leases that still hold locks after a power-off at `off_at`, if they may be taken over.
-    pub(crate) fn abandoned_leases(self, off_at: BootTime) -> Vec<(RecordedLease, u64)> {
-        let Supervisor { lease_watch, settings, .. } = self.supervisor;
+    pub(crate) fn abandoned_storage_leases(self, off_at: BootTime) -> Vec<(RecordedLease, u64)> {
+        let Supervisor { storage_lease_watch, settings, .. } = self.supervisor;
         let recorded =
-            self.supervisor.stored().map(|stored| stored.own_leases(self.name)).unwrap_or_default();
-        lease_watch.abandoned_leases(&settings.leases, (self.name, &recorded), off_at)
+            self.supervisor.stored().map(|stored| stored.own_storage_leases(self.name)).unwrap_or_default();
+        storage_lease_watch.abandoned_leases(&settings.storage_leases, (self.name, &recorded), off_at)
     }
 }

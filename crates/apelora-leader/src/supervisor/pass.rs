@@ -37,12 +37,12 @@ impl Supervisor {
             return Some(StepDownCause::OtherCluster);
         }
         self.agents.input = pass.network_lease.take().map(Arc::new);
-        let leases = std::mem::take(&mut pass.leases);
+        let leases = std::mem::take(&mut pass.storage_leases);
         if let Ok(view) = &pass.view {
-            self.lease_watch.observe(leases);
+            self.storage_lease_watch.observe(leases);
             // After a gap in observation, no reading up to this pass's counts toward a proof.
             if self.tracker.update(view, now, &self.limits) {
-                self.lease_watch.reset();
+                self.storage_lease_watch.reset();
             }
             self.tracker.update_reachability(&pass.reports, view.requested_at());
             if let Some(power_off) = &mut self.power_off
@@ -56,7 +56,7 @@ impl Supervisor {
             }
         } else {
             self.tracker.reset();
-            self.lease_watch.observe(Vec::new());
+            self.storage_lease_watch.observe(Vec::new());
         }
         self.queue_returns(&pass);
         // Skip the decision if one of this leader's writes may have changed the rows after the pass read
@@ -208,7 +208,7 @@ impl Supervisor {
             settings: &self.settings,
             tracker: &self.tracker,
             logins: &self.logins,
-            lease_left: self.leadership.deadline.since(now),
+            leader_lease_left: self.leadership.deadline.since(now),
             open: member_in_progress.or_else(|| stored.open.as_ref().map(|o| o.member.clone())),
         };
         let mut world = build_world(&pass, &stored, &inputs);
@@ -217,7 +217,7 @@ impl Supervisor {
         let decision = decide(&world, &self.limits);
         self.queue_node_bindings(&pass, &stored);
         self.queue_observations(&pass, &stored);
-        self.queue_lease_proofs(&pass, &stored);
+        self.queue_storage_lease_proofs(&pass, &stored);
         self.queue_cut_off_proofs(now, &world, &stored);
         self.queue_shutdown_ends(&pass, &stored);
         self.queue_refusals(now, &world, &decision);
@@ -311,7 +311,7 @@ impl Supervisor {
     /// The hardware UUID and the storage leases of a member that is Online.
     fn online_details(&self, pass: &Pass, member: &MemberName) -> OnlineDetails {
         OnlineDetails {
-            leases: self.lease_watch.live_leases(&self.settings.leases, member),
+            leases: self.storage_lease_watch.live_leases(&self.settings.storage_leases, member),
             hardware: pass.reports.get(member).map(|report| report.hardware).unwrap_or_default(),
         }
     }
@@ -319,7 +319,7 @@ impl Supervisor {
     /// Queues a proof for each Offline member whose storage leases are dead.
     ///
     /// Booting members are skipped: they have power again, although their leases still look dead.
-    fn queue_lease_proofs(&mut self, pass: &Pass, stored: &StoredState) {
+    fn queue_storage_lease_proofs(&mut self, pass: &Pass, stored: &StoredState) {
         let is_open = |row: &MemberRow| !row.is_proven_off() && !row.has_unknown_proof();
         // Drops proofs that are stored by now, and those of an earlier incarnation.
         self.writes.pending.proofs.retain(|member, proof| {
@@ -334,8 +334,10 @@ impl Supervisor {
             if row.boot != Boot::Awaited && row.boot.time_left(self.limits.boot_time).is_some() {
                 continue;
             }
-            let recorded = stored.own_leases(&listed.name);
-            if let Some(proof) = self.lease_watch.dead_proof(&self.settings.leases, &listed.name, &recorded) {
+            let recorded = stored.own_storage_leases(&listed.name);
+            if let Some(proof) =
+                self.storage_lease_watch.dead_proof(&self.settings.storage_leases, &listed.name, &recorded)
+            {
                 let source = ProofSource::LeaseDead(proof);
                 let new_proof =
                     NewProof { member: listed.name.clone(), incarnation: row.incarnation, source };
@@ -416,8 +418,8 @@ impl Supervisor {
             Err(ReasonCode::MappingChanged)
         } else {
             let view_at = self.tracker.series_view_at.unwrap_or_default();
-            let lease_limit = self.leadership.deadline.earlier(self.limits.lease_for_send());
-            Ok((view_at + self.limits.permit_valid).min(lease_limit))
+            let leader_lease_limit = self.leadership.deadline.earlier(self.limits.lease_for_send());
+            Ok((view_at + self.limits.permit_valid).min(leader_lease_limit))
         };
         let mut cx = EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
         power_off.on_pass(&mut cx, pass.ticket, guards);

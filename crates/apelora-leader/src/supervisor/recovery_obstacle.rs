@@ -5,7 +5,7 @@ use std::fmt;
 use apelora_fencing::bmc_map::MapState;
 use apelora_fencing::cluster_view::{ClusterView, Healing, ListedMember, ListedStatus};
 use apelora_fencing::foreign_text::shell_quote;
-use apelora_fencing::proof_kind::{LeaseRule, Recheck};
+use apelora_fencing::proof_kind::{NetworkLeaseRule, Recheck};
 use apelora_fencing::stored_rows::{MemberRow, ProofRow};
 use apelora_fencing::{BootTime, MemberName};
 use apelora_lease::Standing;
@@ -260,7 +260,7 @@ fn swap(case: &Case<'_>) -> Option<Obstacle> {
 
 /// The member's network lease has ended, if the proof relies on that or can have it as a second witness.
 fn network_lease(Case { supervisor, now, listed, proof, .. }: &Case<'_>) -> Option<Obstacle> {
-    let is_bar = proof.kind.rules().network_lease == LeaseRule::IsBar;
+    let is_bar = proof.kind.rules().network_lease == NetworkLeaseRule::IsBar;
     let is_ending = matches!(supervisor.standing(*now, &listed.name), Standing::Barred(_));
     supervisor.awaits_network_lease(*now, &listed.name, proof).then_some(if is_bar && !is_ending {
         Obstacle::BarUnconfirmed
@@ -271,7 +271,8 @@ fn network_lease(Case { supervisor, now, listed, proof, .. }: &Case<'_>) -> Opti
 
 /// The member's storage lease is released or dead, or should be by now according to sanlock's timeouts.
 fn storage_lease(Case { supervisor, listed, proof, .. }: &Case<'_>) -> Option<Obstacle> {
-    let wait = supervisor.lease_watch.lease_wait(&supervisor.settings.leases, &listed.name)?;
+    let wait =
+        supervisor.storage_lease_watch.lease_wait(&supervisor.settings.storage_leases, &listed.name)?;
     (proof.kind.rules().waits_for_storage_lease && proof.age < wait).then_some(Obstacle::StorageLease)
 }
 

@@ -7,7 +7,7 @@ use apelora_fencing::bmc_map::{MapSha, Provider};
 use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::decide::Verdict;
-use apelora_fencing::decision_input::{LeaseFacts, MemberFacts, ViewFacts};
+use apelora_fencing::decision_input::{LeaderLeaseFacts, MemberFacts, ViewFacts};
 use apelora_fencing::ids::{HolderId, Incarnation, RecordId};
 use apelora_fencing::outage::Sample;
 use apelora_fencing::proof::PowerState;
@@ -172,7 +172,7 @@ pub(crate) fn world(members: &[(&str, &str)]) -> World {
             leader_online: true,
             healing: Healing::Off,
         },
-        lease: LeaseFacts { held: true, remaining: Duration::from_secs(25) },
+        lease: LeaderLeaseFacts { held: true, remaining: Duration::from_secs(25) },
         mapping_valid: true,
         open: None,
         history_gap: None,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::network_lease::LeaseInput;
+use apelora_fencing::network_lease::NetworkLeaseInput;
 use apelora_fencing::proof::{SendPermit, SendReport};
 use apelora_leader::event::EffectOutcome;
 use apelora_leader::recovery::{Notification, RecoveryEvent};
@@ -113,7 +113,7 @@ impl LeaderLoop {
             allow_lab: config.providers.allow_lab,
             dry_run: config.dry_run,
             dry_run_setting: config.dry_run_setting,
-            leases: config.leases.clone(),
+            storage_leases: config.leases.clone(),
             take_over_locks: config.take_over_locks,
         };
         let leadership = Leadership { epoch, holder, deadline };
@@ -339,8 +339,10 @@ impl LeaderLoop {
         let is_switched_on = was_off && self.roster.is_some();
         let is_known_to_all =
             self.known_to_all.update(self.context.clock.boot(), reading.network_lease.is_known_to_all);
-        reading.pass.network_lease = (self.roster.is_some() || is_unreadable)
-            .then(|| LeaseInput { is_known_to_all, plans: self.recovery.cut_off_plans(&self.supervisor) });
+        reading.pass.network_lease = (self.roster.is_some() || is_unreadable).then(|| NetworkLeaseInput {
+            is_known_to_all,
+            plans: self.recovery.cut_off_plans(&self.supervisor),
+        });
         self.handle_event(Event::Pass(Box::new(reading.pass)));
         if is_switched_on {
             // The next list also reads the instances' networks.

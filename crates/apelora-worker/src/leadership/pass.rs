@@ -63,7 +63,7 @@ pub(super) async fn read_pass(
         }
     };
     let deadline = Instant::now() + LEASES_TIMEOUT;
-    let leases = context.storage_leases.read(&*context.clock, deadline).await.readings;
+    let storage_leases = context.storage_leases.read(&*context.clock, deadline).await.readings;
     let (stored, network_lease) =
         tokio::join!(timeout(DATABASE_TIMEOUT, context.database.persisted()), read_lease(&context));
     let (stored, database_problem) = match stored {
@@ -90,7 +90,7 @@ pub(super) async fn read_pass(
         shutdown_timeout,
         cluster,
         reports,
-        leases,
+        storage_leases,
         network_lease: None,
         stored,
         map,

@@ -109,7 +109,7 @@ impl Reporter {
             context.metrics.set_open_records(usize::from(stored.open.is_some()));
         }
         context.metrics.set_map(&pass.map);
-        context.metrics.set_leases(&pass.leases);
+        context.metrics.set_leases(&pass.storage_leases);
         match &pass.view {
             Ok(view) => self.report_members(context, view),
             Err(problem) => {

@@ -13,7 +13,7 @@ use super::{Notice, StepDownReason};
 impl fmt::Display for StepDownReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::StateMachine(StepDownCause::LeaseExpired) => "its lease could not be renewed in time",
+            Self::StateMachine(StepDownCause::LeaderLeaseExpired) => "its lease could not be renewed in time",
             Self::StateMachine(StepDownCause::Deposed) => "another worker leads",
             Self::StateMachine(StepDownCause::OwnHostOffline) => {
                 "the cluster reports the host that it runs on as Offline; it does not lead until that host is Online again"

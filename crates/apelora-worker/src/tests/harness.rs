@@ -371,7 +371,7 @@ impl<'a> PowerOffRun<'a> {
                 VICTIM.into(),
                 MemberReport { hardware: OwnUuid::Refused, ..MemberReport::default() },
             )]),
-            leases: Vec::new(),
+            storage_leases: Vec::new(),
             network_lease: None,
             stored: Some(self.store.read(now.since_boot())),
             map: if self.passes < mapped_from { MapState::Absent } else { map },

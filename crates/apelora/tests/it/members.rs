@@ -8,7 +8,7 @@ use std::time::Duration;
 use apelora_fencing::bmc_map::{MapSha, Provider};
 use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
 use apelora_fencing::decide::Verdict;
-use apelora_fencing::decision_input::{LeaseFacts, MemberFacts, ViewFacts};
+use apelora_fencing::decision_input::{LeaderLeaseFacts, MemberFacts, ViewFacts};
 use apelora_fencing::ids::{HolderId, Incarnation, RecordId};
 use apelora_fencing::status::{
     CheckStatus, GuardStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus,
@@ -60,7 +60,7 @@ fn report(age: Duration) -> StatusDocument {
             leader_online: true,
             healing: Healing::Off,
         },
-        lease: LeaseFacts { held: true, remaining: Duration::from_secs(25) },
+        lease: LeaderLeaseFacts { held: true, remaining: Duration::from_secs(25) },
         mapping_valid: true,
         open: None,
         history_gap: None,

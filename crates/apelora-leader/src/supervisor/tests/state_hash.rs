@@ -75,7 +75,7 @@ impl Supervisor {
             stale_passes,
             tracker,
             logins: _,
-            lease_watch: _,
+            storage_lease_watch: _,
             agents: _,
             writes,
             power_off,

@@ -179,7 +179,7 @@ impl Exploration {
             healing: Healing::Off,
             cluster: None,
             reports: reports.collect(),
-            leases: Vec::new(),
+            storage_leases: Vec::new(),
             network_lease: None,
             shutdown_timeout: None,
             stored: s.database.then(|| s.store.read(s.db())),

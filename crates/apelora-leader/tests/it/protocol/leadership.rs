@@ -106,7 +106,7 @@ fn the_lease_ends_the_role() {
     rig.run(24_999);
     assert_eq!(rig.stepped_down, None);
     rig.run(25_001);
-    assert_eq!(rig.stepped_down, Some(StepDownCause::LeaseExpired));
+    assert_eq!(rig.stepped_down, Some(StepDownCause::LeaderLeaseExpired));
     let calls = rig.calls.len();
     rig.run(100_000);
     assert_eq!(rig.calls.len(), calls, "nothing after the role is over");

@@ -451,8 +451,10 @@ fn a_dead_lease_proves_with_an_attested_watchdog_and_not_without() {
     for watchdog in [true, false] {
         let host = LeaseHost { host_ids: [("vg".into(), 1)].into(), watchdog };
         let config = LeaseConfig { lockspaces: vec!["vg".into()], members: [("m000".into(), host)].into() };
-        let mut rig =
-            Rig::with_settings(2, SupervisorSettings { leases: config, ..SupervisorSettings::default() });
+        let mut rig = Rig::with_settings(
+            2,
+            SupervisorSettings { storage_leases: config, ..SupervisorSettings::default() },
+        );
         rig.leases = leases;
         rig.run(30_000);
         assert_eq!(
@@ -486,7 +488,7 @@ fn restarts_after_a_power_off_wait_until_the_storage_lease_is_dead_or_for_200_se
         let host = LeaseHost { host_ids: [("vg".into(), 1)].into(), watchdog: false };
         let config = LeaseConfig { lockspaces: vec!["vg".into()], members: [("m000".into(), host)].into() };
         let settings =
-            SupervisorSettings { leases: config, allow_lab: true, ..SupervisorSettings::default() };
+            SupervisorSettings { storage_leases: config, allow_lab: true, ..SupervisorSettings::default() };
         let mut rig = Rig::with_settings(3, settings);
         rig.leases = readings;
         rig.answers = Some(Box::new(|rig, member, _| {
@@ -510,7 +512,7 @@ fn a_lease_that_died_before_the_power_came_back_proves_nothing_during_the_boot()
     let config = LeaseConfig { lockspaces: vec!["vg".into()], members: [("m000".into(), host)].into() };
     let mut rig = Rig::with_settings(
         2,
-        SupervisorSettings { leases: config, allow_lab: true, ..SupervisorSettings::default() },
+        SupervisorSettings { storage_leases: config, allow_lab: true, ..SupervisorSettings::default() },
     );
     rig.leases = leases;
     rig.answers = Some(Box::new(|rig, member, _| {
@@ -549,7 +551,7 @@ fn a_lease_that_was_never_seen_alive_proves_nothing() {
     let host = LeaseHost { host_ids: [("vg".into(), 1)].into(), watchdog: true };
     let config = LeaseConfig { lockspaces: vec!["vg".into()], members: [("m000".into(), host)].into() };
     let mut rig =
-        Rig::with_settings(2, SupervisorSettings { leases: config, ..SupervisorSettings::default() });
+        Rig::with_settings(2, SupervisorSettings { storage_leases: config, ..SupervisorSettings::default() });
     rig.set_status(0, "Offline");
     rig.run(200_000);
     rig.leases = leases;

@@ -429,7 +429,7 @@ impl Rig {
             view: self.view.clone().map(|()| list(first)),
             second: second.map_or(SecondView::Missing, |responder| SecondView::Available(list(responder))),
             healing: Healing::Off,
-            leases: self.lease_readings(),
+            storage_leases: self.lease_readings(),
             network_lease: None,
             shutdown_timeout: None,
             stored: self.database.then(|| self.store.read(self.db())),

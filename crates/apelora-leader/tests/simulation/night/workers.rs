@@ -296,7 +296,7 @@ impl Night {
             let leadership = Leadership { epoch, holder, deadline };
             let settings = SupervisorSettings {
                 own_host: self.workers[w].host.clone(),
-                leases: self.site.lease_config(),
+                storage_leases: self.site.lease_config(),
                 take_over_locks: self.site.takes_over_locks,
                 dry_run: self.is_dry_run,
                 ..SupervisorSettings::default()
@@ -487,7 +487,7 @@ impl Night {
                     healing,
                     cluster: None,
                     reports: self.site.reports(self.now, probes),
-                    leases: self.site.lease_readings(boot, self.now),
+                    storage_leases: self.site.lease_readings(boot, self.now),
                     network_lease: self.lease_input(w),
                     shutdown_timeout: self.site.shutdown_timeout,
                     stored: self.db_is_readable().then(|| self.store.read(self.db_now())),

@@ -12,7 +12,7 @@ mod rules;
 use std::ops::Range;
 use std::sync::Arc;
 
-use apelora_fencing::network_lease::{LeaseInput, NetworkLeaseStatus};
+use apelora_fencing::network_lease::{NetworkLeaseInput, NetworkLeaseStatus};
 use apelora_fencing::{MemberName, Ticket};
 use apelora_lease::wire::LEADER;
 use apelora_lease::{Message, Orders, Phase, Roster, Round};
@@ -98,10 +98,10 @@ impl Night {
     }
 
     /// What worker `w` tells its supervisor about the lease in a pass.
-    pub(super) fn lease_input(&self, w: usize) -> Option<LeaseInput> {
+    pub(super) fn lease_input(&self, w: usize) -> Option<NetworkLeaseInput> {
         let lease = self.network_lease.as_ref().filter(|it| it.worker_files[w].phase != Phase::Off)?;
         let plans = self.workers[w].recovery.cut_off_plans(self.workers[w].supervisor.as_ref()?);
-        Some(LeaseInput { is_known_to_all: self.now >= lease.older_until, plans })
+        Some(NetworkLeaseInput { is_known_to_all: self.now >= lease.older_until, plans })
     }
 
     /// What the leader says about the lease of server `n`.

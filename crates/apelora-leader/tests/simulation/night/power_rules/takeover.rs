@@ -79,7 +79,7 @@ fn an_old_sanlock_is_named_by_day_and_the_restarts_wait() {
     };
     play(set_up, |it| {
         let leader = it.0.workers.iter().find_map(|worker| worker.supervisor.as_ref()).unwrap();
-        assert!(leader.lease_problems()[0].contains("too old"));
+        assert!(leader.storage_lease_problems()[0].contains("too old"));
         it.fault(Fault::Partition(Partition::ClusterAndWorkers));
         it.during(FENCED_IN + 100, Incident::nothing_started);
         it.within(150, Incident::is_recovered);

@@ -26,7 +26,11 @@ impl Supervisor {
     }
 
     /// Describes the network lease of `member`; `None` while the lease is off.
-    pub(crate) fn lease_status(&self, now: BootTime, member: &MemberName) -> Option<NetworkLeaseStatus> {
+    pub(crate) fn network_lease_status(
+        &self,
+        now: BootTime,
+        member: &MemberName,
+    ) -> Option<NetworkLeaseStatus> {
         self.agents.input.as_ref()?;
         let (name, round) = (member.as_str(), self.agents.round(now).map(|(_, round)| round));
         let report = round.and_then(|round| round.report(name));
