@@ -116,6 +116,7 @@ fn instance(name: &str, location: &str) -> InstanceStatus {
         stays_because: None,
         valve_gap: None,
         is_left_stopped: false,
+        waits_because: None,
     }
 }
 

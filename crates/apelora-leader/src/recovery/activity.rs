@@ -58,7 +58,7 @@ impl Recovery {
         if let Some((sentence, needs_person)) =
             self.trouble_on_running_member(at, (location, autostart_time), id, entry)
         {
-            (status.sentence, status.needs_person) = (sentence, needs_person);
+            (status.sentence, status.needs_person, status.waits_because) = (sentence, needs_person, None);
         }
     }
 

@@ -40,8 +40,8 @@ impl Recovery {
             let is_planned =
                 restart.stored.is_some() || !restart.row.detail.is_empty() || restart.row.target.is_some();
             if is_planned && (is_current || needs_person || !restart.row.step.is_final()) {
-                let sentence = self.progress_sentence((now, supervisor), key, restart);
-                statuses.insert(&key.instance, restart_status(&restart.row, sentence, needs_person));
+                let status = self.progress((now, supervisor), key, restart);
+                statuses.insert(&key.instance, InstanceStatus { needs_person, ..status });
             }
         }
         // An evacuated member that is back is not listed as alive.
@@ -57,7 +57,7 @@ impl Recovery {
                     status.sentence = format!(
                         "It cannot start, because it shares a volume with {moved}, which was moved away: move {moved} back to {member}, then start what should run."
                     );
-                    status.needs_person = true;
+                    (status.needs_person, status.waits_because) = (true, None);
                 }
             }
         }
@@ -110,8 +110,8 @@ impl Recovery {
             status.needs_person = is_proven_off && should_run && status.plan == PlanKind::Stay;
             let problem = entry.sighting.as_ref().and_then(|sighting| sighting.problem.as_ref());
             if let Some(stall) = stall {
-                (status.sentence, status.needs_person) =
-                    (format!("It waits. The cluster cannot be read: {stall}."), true);
+                status = waiting(status, format!("The cluster cannot be read: {stall}."));
+                status.needs_person = true;
             } else if let Some((problem, since)) = problem.filter(|_| supervisor.member(member).is_up()) {
                 status.sentence =
                     format!("{} The cluster does not show its settings: {problem}.", status.sentence);
@@ -197,8 +197,9 @@ impl Recovery {
         }
     }
 
-    fn progress_sentence(&self, at: (BootTime, &Supervisor), key: &RestartKey, restart: &Restart) -> String {
+    fn progress(&self, at: (BootTime, &Supervisor), key: &RestartKey, restart: &Restart) -> InstanceStatus {
         let row = &restart.row;
+        let status = restart_status(row);
         let target = row.target.as_ref().map_or("another member", MemberName::as_str);
         // It may quote an error of Incus, with names that a user of Incus chose.
         let detail = apelora_fencing::foreign_text::quotable(row.detail.trim_end_matches('.'));
@@ -207,7 +208,7 @@ impl Recovery {
             0 => format!(" Last error: {detail}."),
             attempts => format!(" Failed attempts: {attempts}; the last one: {detail}."),
         };
-        match row.step {
+        let sentence = match row.step {
             RestartStep::Done => format!("It {detail}."),
             RestartStep::Stays => row.detail.clone(),
             RestartStep::GaveUp | RestartStep::ProofLost
@@ -216,7 +217,9 @@ impl Recovery {
                 format!("Given up: {detail}. If it is to stay stopped, set its boot.autostart to false.")
             }
             RestartStep::GaveUp | RestartStep::ProofLost => format!("Given up: {detail}."),
-            _ if at.1.is_dry_run() => "It waits. Apelora is in a dry run and restarts nothing.".to_owned(),
+            _ if at.1.is_dry_run() => {
+                return waiting(status, "Apelora is in a dry run and restarts nothing.".to_owned());
+            }
             _ if restart.has_no_target_left => {
                 format!(
                     "No server that can take it has started it. Apelora keeps trying on {target}.{last_error}"
@@ -224,7 +227,7 @@ impl Recovery {
             }
             // Here the detail is a whole sentence.
             _ if row.target.is_none() || self.earlier_servers(at, key).any(|(_, state)| !state.is_safe()) => {
-                format!("It waits. {}", row.detail)
+                return waiting(status, row.detail.clone());
             }
             _ if self.clearance(at, restart) == Clearance::AwaitsBoot => format!(
                 "It was moved to {target}, and starts there once the uptime of {} shows a boot after the move.",
@@ -235,8 +238,13 @@ impl Recovery {
             RestartStep::Moved if !row.start => format!("It was moved to {target}.{last_error}"),
             RestartStep::Moved => format!("It was moved to {target} and is going to be started.{last_error}"),
             RestartStep::Starting => format!("It is on {target} and is being started.{last_error}"),
-        }
+        };
+        InstanceStatus { sentence, ..status }
     }
+}
+
+fn waiting(status: InstanceStatus, cause: String) -> InstanceStatus {
+    InstanceStatus { sentence: format!("It waits. {cause}"), waits_because: Some(cause), ..status }
 }
 
 /// Describes a plan. `plan` is `None` while the members' capacity is unknown.
@@ -274,10 +282,11 @@ fn plan_status(id: &InstanceId, entry: &Entry, plan: Option<RestartPlan>) -> Ins
         stays_because,
         valve_gap: None,
         is_left_stopped: false,
+        waits_because: None,
     }
 }
 
-fn restart_status(row: &RecoveryRow, sentence: String, needs_person: bool) -> InstanceStatus {
+fn restart_status(row: &RecoveryRow) -> InstanceStatus {
     let kind = match (row.step, row.start) {
         (RestartStep::Stays, _) => PlanKind::Stay,
         (_, true) => PlanKind::Restart,
@@ -289,12 +298,13 @@ fn restart_status(row: &RecoveryRow, sentence: String, needs_person: bool) -> In
         plan: OpenEnum::Known(kind),
         target: row.target.clone(),
         step: Some(OpenEnum::Known(row.step)),
-        sentence,
-        needs_person,
+        sentence: String::new(),
+        needs_person: false,
         location: None,
         activity: None,
         stays_because: None,
         valve_gap: None,
         is_left_stopped: false,
+        waits_because: None,
     }
 }

@@ -20,8 +20,8 @@ pub(super) struct RestartSummary<'a> {
     cannot_move: usize,
     /// Instances whose restart is not finished.
     in_progress: usize,
-    /// `(instance name, reason)` for each unfinished restart that needs a person.
-    stuck: Vec<(&'a str, &'a str)>,
+    /// The unfinished restarts that need a person.
+    stuck: Vec<&'a InstanceStatus>,
     /// Instances that should run and cannot run elsewhere.
     down: Vec<&'a str>,
     given_up: Vec<&'a str>,
@@ -62,9 +62,7 @@ impl<'a> RestartSummary<'a> {
             }
             _ => {
                 self.in_progress += 1;
-                self.stuck.extend(
-                    instance.needs_person.then_some((instance.name.as_str(), instance.sentence.as_str())),
-                );
+                self.stuck.extend(instance.needs_person.then_some(instance));
             }
         }
     }
@@ -99,9 +97,9 @@ impl<'a> RestartSummary<'a> {
             let were = if others.is_empty() { "was" } else { "were" };
             parts.push(format!("{} {were} given up", with_others(first, others.len())));
         }
-        if let Some(((first, cause), others)) = self.stuck.split_first() {
+        if let Some((first, others)) = self.stuck.split_first() {
             let wait = if others.is_empty() { "waits" } else { "wait" };
-            parts.push(format!("{} {wait}: {}", with_others(first, others.len()), clause(cause)));
+            parts.push(format!("{} {wait}: {}", with_others(&first.name, others.len()), clause(first)));
         }
         let progress = parts.join(", ");
         let down = match self.down.as_slice() {
@@ -145,7 +143,7 @@ pub(super) fn describe_instances_in_need(instances: &[InstanceStatus]) -> Option
     let mut in_need = instances.iter().filter(|instance| instance.needs_person);
     let (first, others) = (in_need.next()?, in_need.count());
     let needs = if others == 0 { "needs" } else { "need" };
-    Some(format!("{} {needs} you: {}", with_others(&first.name, others), clause(&first.sentence)))
+    Some(format!("{} {needs} you: {}", with_others(&first.name, others), clause(first)))
 }
 
 fn with_others(first: &str, others: usize) -> String {
@@ -156,9 +154,9 @@ fn with_others(first: &str, others: usize) -> String {
     }
 }
 
-/// Extracts the reason from a sentence such as `It waits. No other member has enough free memory for it.`
-fn clause(sentence: &str) -> String {
-    let cause = sentence.strip_prefix("It waits. ").unwrap_or(sentence).trim_end_matches('.');
+/// Says why the instance needs a person, as a part of a longer sentence.
+fn clause(instance: &InstanceStatus) -> String {
+    let cause = instance.waits_because.as_ref().unwrap_or(&instance.sentence).trim_end_matches('.');
     let mut letters = cause.chars();
     letters.next().map(|first| first.to_lowercase().chain(letters).collect()).unwrap_or_default()
 }

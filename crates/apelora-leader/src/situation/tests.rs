@@ -114,6 +114,7 @@ impl MemberCase {
             activity: None,
             stays_because: None,
             is_left_stopped: false,
+            waits_because: None,
             needs_person: step
                 .is_some_and(|step| step.is_failure() || (step == RestartStep::Planned && target.is_none())),
         });
@@ -360,8 +361,10 @@ fn a_member_that_is_off() {
         )
     };
     assert_condition(&both(), ProvenOff, false, "proven off 40 s ago, its 2 instances run elsewhere");
-    let no_room = "It waits. No other member has enough free memory for it.";
-    let big = both().with_instance("big3", Some(RestartStep::Planned), None, no_room);
+    let no_room = "No other member has enough free memory for it.";
+    let mut big =
+        both().with_instance("big3", Some(RestartStep::Planned), None, &format!("It waits. {no_room}"));
+    big.instances[2].waits_because = Some(no_room.to_owned());
     let waits = "proven off 40 s ago, 2 of 3 instances run elsewhere, big3 waits: no other member has enough free memory \
                  for it";
     assert_condition(&big, RestartingElsewhere, true, waits);

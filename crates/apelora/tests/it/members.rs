@@ -101,6 +101,7 @@ fn report(age: Duration) -> StatusDocument {
         activity: None,
         stays_because: None,
         is_left_stopped: false,
+        waits_because: None,
         valve_gap: None,
     }];
     for (member, facts) in members.iter_mut().zip(&world.members) {
