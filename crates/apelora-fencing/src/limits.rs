@@ -246,6 +246,11 @@ impl Limits {
         self.send_deadline.saturating_add(self.lease_margin)
     }
 
+    /// How long a Redfish reading may outlast its deadline, because a slow BMC is asked several questions.
+    pub const fn read_overtime(&self) -> Duration {
+        self.read_deadline.saturating_mul(2)
+    }
+
     /// How long to wait for the answer to a power-off request, if the reading before it took `reading`.
     pub fn answer_deadline(&self, reading: Duration) -> Duration {
         reading.saturating_mul(2).min(self.read_deadline).max(self.send_deadline)

@@ -50,9 +50,7 @@ pub(crate) struct TrackedMember {
     pub(crate) bar: Option<BarOfProof>,
     /// For how long this leader has been able to send that bar, and when it last counted.
     pub(crate) witness_wait: Option<(Duration, BootTime)>,
-    /// The reasons and time of the last refused power-off that was written to the audit trail, and how many rows
-    /// in a row had these reasons.
-    pub(crate) last_audited: Option<(BTreeSet<ReasonCode>, BootTime, u8)>,
+    pub(crate) last_audited: Option<LastRefusal>,
     /// The watch that reads the member's BMC.
     pub(crate) watch: Option<Watch>,
     /// When the member's BMC last read Off. The field is cleared when the BMC reports a running system.
@@ -80,6 +78,15 @@ pub(crate) struct TrackedMember {
     /// The field is cleared when this member's BMC next reads Off.
     pub(crate) swap_suspect: Option<MemberName>,
     pub(crate) history: History,
+}
+
+/// The last refused power-off that was written to the audit trail.
+#[derive(Clone, Debug)]
+pub(crate) struct LastRefusal {
+    pub(crate) reasons: BTreeSet<ReasonCode>,
+    pub(crate) at: BootTime,
+    /// How many rows in a row had these reasons.
+    pub(crate) rows: u8,
 }
 
 /// Whether a member answers requests sent directly to its address.

@@ -33,10 +33,8 @@ impl Recovery {
         (member, row): (&MemberName, &MemberRow),
         read_at: BootTime,
     ) {
-        if !self.old_servers.contains_key(member) {
-            return;
-        }
-        let mut taken = self.unchecked_instances((member, row), read_at);
+        let Some(server) = self.old_servers.get(member) else { return };
+        let mut taken = self.unchecked_instances((member, row), server, read_at);
         let found_since = row.double_run.as_ref().map(|found| read_at.earlier(found.since));
         if taken.is_empty() && found_since.is_none() {
             return;
@@ -75,6 +73,7 @@ impl Recovery {
     fn unchecked_instances(
         &self,
         (member, row): (&MemberName, &MemberRow),
+        server: &OldServer,
         read_at: BootTime,
     ) -> Vec<(InstanceId, BootTime)> {
         if row.checked_return == row.incarnation {
@@ -87,9 +86,7 @@ impl Recovery {
             key.member == *member
                 && (first..row.incarnation).contains(&key.incarnation)
                 && (restart.row.moved || restart.row.step == RestartStep::Done)
-                && !restart
-                    .moved_at
-                    .is_some_and(|at| self.old_servers[member].has_waited_past(key.incarnation, at))
+                && !restart.moved_at.is_some_and(|at| server.has_waited_past(key.incarnation, at))
         });
         taken
             .map(|(key, restart)| {

@@ -11,6 +11,7 @@ use apelora_fencing::{BootTime, ReasonCode, Ticket, Way};
 
 use crate::event::{Effect, EffectOutcome, Event, SessionMode, StepDownCause, Target};
 use crate::event_context::EventContext;
+use crate::member_tracker::LastRefusal;
 use crate::power_off::bar::BarStep;
 use crate::power_off::{Phase, PowerOff, PowerOffPlan};
 use crate::read_session::ReadPurpose;
@@ -184,9 +185,9 @@ impl Supervisor {
         if let (Write::Refused(refusals), Ok(_)) = (&write, &result) {
             for refusal in refusals {
                 let last = &mut self.tracker.member_mut(&refusal.member).last_audited;
-                let same = last.take().filter(|(reasons, ..)| *reasons == refusal.reasons);
-                *last =
-                    Some((refusal.reasons.clone(), now, same.map_or(1, |(.., rows)| rows.saturating_add(1))));
+                let same = last.take().filter(|last| last.reasons == refusal.reasons);
+                let rows = same.map_or(1, |last| last.rows.saturating_add(1));
+                *last = Some(LastRefusal { reasons: refusal.reasons.clone(), at: now, rows });
             }
         }
         // The next pass reads what a person or the member has changed, and the guards then refuse too. Any other

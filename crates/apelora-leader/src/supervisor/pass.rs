@@ -360,8 +360,8 @@ impl Supervisor {
                 && facts.late_left().is_none();
             if facts.status == Some(ListedStatus::Online) {
                 // The next failure has rows of its own.
-                if let Some((.., rows)) = &mut self.tracker.member_mut(&facts.name).last_audited {
-                    *rows = 0;
+                if let Some(last) = &mut self.tracker.member_mut(&facts.name).last_audited {
+                    last.rows = 0;
                 }
             }
             if !is_past_grace || verdict.action.opens_record() {
@@ -373,9 +373,9 @@ impl Supervisor {
                 continue;
             }
             let tracked = self.tracker.member_mut(&facts.name);
-            let is_audited = tracked.last_audited.as_ref().is_some_and(|(before, at, rows)| {
-                *before == reasons
-                    && (*rows >= EQUAL_ROWS_MAX || now.since(*at) < self.limits.audit_repeat_interval)
+            let is_audited = tracked.last_audited.as_ref().is_some_and(|last| {
+                last.reasons == reasons
+                    && (last.rows >= EQUAL_ROWS_MAX || now.since(last.at) < self.limits.audit_repeat_interval)
             });
             if !is_audited {
                 let guard_values = guard_values(world, facts.offline_for);

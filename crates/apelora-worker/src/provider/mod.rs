@@ -120,7 +120,7 @@ impl Providers {
             None => (self.open_protocol(target, deadline).await?, None),
         };
         if let ProtocolSession::Redfish(session) = &mut session {
-            session.overtime = 2 * self.limits.read_deadline;
+            session.overtime = self.limits.read_overtime();
         }
         let entry = second.as_ref().map_or(&target.entry, |second| &second.entry);
         let mut first_error = None;

@@ -12,7 +12,7 @@ impl Incident {
         self.0.store.members[&self.victim().name].double_run.as_ref()
     }
 
-    fn is_warned(&self) -> bool {
+    pub(super) fn is_warned(&self) -> bool {
         self.finding().is_some()
     }
 

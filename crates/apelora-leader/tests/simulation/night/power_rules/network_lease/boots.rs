@@ -24,10 +24,6 @@ impl Incident {
         self.0.guests.all.iter().position(|guest| guest.location == VICTIM).unwrap()
     }
 
-    fn has_double_run(&self) -> bool {
-        self.0.store.members[&self.victim().name].double_run.is_some()
-    }
-
     /// Boots the victim so quickly that it runs its instances within a second, and then cuts it off.
     fn boot_unlisted(&mut self, g: usize) {
         self.victim_mut().kernel_lead = 0;
@@ -132,7 +128,7 @@ fn a_boot_that_hears_no_peer_starts_nothing_and_is_no_double_run() {
         it.within(RESTARTED_IN, Incident::is_recovered);
         it.during(100, |it| it.victim().is_incus_held && it.valid_proof() == Some(ProofKind::CutOff));
         it.fault(Fault::Reconnect);
-        it.during(200, |it| !it.has_double_run());
+        it.during(200, |it| !it.is_warned());
         assert_eq!(it.condition().state, MemberState::Healthy);
     });
 }
@@ -159,8 +155,8 @@ fn a_boot_that_was_opened_by_hand_has_not_waited_and_its_double_run_is_told() {
         it.wait(30);
         it.lease_fault(LeaseFault::PortBlocked(0));
         it.fault(Fault::Reconnect);
-        it.within(60, Incident::has_double_run);
-        it.during(60, Incident::has_double_run);
+        it.within(60, Incident::is_warned);
+        it.during(60, Incident::is_warned);
     });
 }
 
