@@ -1,8 +1,8 @@
 use super::*;
-use crate::bmc_map::Provider;
+use crate::bmc_map::{MapSha, Provider};
 use crate::proof::PermitRequest;
 use crate::time::BootTime;
-use crate::write::GuardValues;
+use crate::write::{FinalRecord, GuardValues, Intent, Means};
 
 const NOW: DbTime = Duration::from_secs(1_000);
 
