@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::BmcMap;
-use apelora_fencing::proof::{Reading, SendAnswer, SendPermit, SendReport};
+use apelora_fencing::proof::{PermitRequest, Reading, SendAnswer, SendPermit, SendReport};
 use apelora_fencing::{BootTime, Clock, ReasonCode, Ticket};
 use apelora_lab::ipmi::{IpmiBmc, Suite};
 use apelora_leader::event::{SessionMode, Target};
@@ -148,6 +148,19 @@ async fn a_permit_for_another_map_sends_nothing() {
         let more = serde_json::json!({"provider": "lima", "address": "apelora-s3"});
         let other = map_of([("s1", entry.clone()), ("s3", more)]);
         ready.permit = permit(&other, &Arc::default()).await;
+        let report = ready.send().await;
+        assert!(not_sent(&report, ReasonCode::MappingChanged), "{report:?}");
+    }
+    assert_eq!(both.power_offs(), 0);
+}
+
+#[tokio::test]
+#[expect(clippy::disallowed_methods, reason = "the test stands in for the supervisor and the store")]
+async fn the_permit_of_a_bar_sends_nothing() {
+    let both = BmcPair::new().await;
+    for entry in both.entries() {
+        let mut ready = ready_session(entry).await;
+        ready.permit = PermitRequest::new(ready.permit.record(), None, ready.permit.until()).committed();
         let report = ready.send().await;
         assert!(not_sent(&report, ReasonCode::MappingChanged), "{report:?}");
     }
