@@ -37,10 +37,9 @@ use crate::bmc_drill::Drill;
 use crate::login_backoff::LoginBackoff;
 use crate::member_tracker::MemberTracker;
 use crate::power_off::PowerOff;
+pub use crate::power_off::retries::Retries;
 use crate::read_session::ReadSessions;
 use crate::write_queue::WriteQueue;
-
-pub use crate::power_off::retries::Retries;
 pub use member_view::MemberView;
 pub use recovery_obstacle::Obstacle;
 

@@ -17,7 +17,6 @@ use super::inventory::Entry;
 use super::old_server::Clearance;
 use super::reports::WARNING_DELAY;
 use super::restart::Restart;
-
 use crate::supervisor::Supervisor;
 
 impl Recovery {

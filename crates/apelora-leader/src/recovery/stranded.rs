@@ -11,7 +11,6 @@ use apelora_fencing::restart_plan::{Request, RestartPlan};
 
 use super::Recovery;
 use super::inventory::Entry;
-
 use crate::supervisor::Supervisor;
 
 impl Recovery {

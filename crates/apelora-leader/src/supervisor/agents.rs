@@ -11,7 +11,6 @@ use apelora_lease::{QUOTE_VALID, Round, SILENCE};
 
 use crate::event::Effect;
 use crate::event_context::EventContext;
-
 use crate::supervisor::Supervisor;
 
 /// The time between two rounds. An order must quote a report that is younger than [`QUOTE_VALID`].

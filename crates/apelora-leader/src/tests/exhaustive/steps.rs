@@ -7,11 +7,10 @@ use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::write::Write;
 use apelora_fencing::{BootTime, Epoch, Incarnation};
 
+use super::bfs::Model;
 use crate::Supervisor;
 use crate::event::Event;
 use crate::supervisor::{Leadership, SupervisorSettings};
-
-use super::bfs::Model;
 
 impl Model for Exploration {
     type State = State;
