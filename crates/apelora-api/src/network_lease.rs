@@ -56,6 +56,11 @@ impl NetworkLease {
         self.reboots_within_secs.is_some() || self.is_reboot_postponed
     }
 
+    /// Decodes [`Self::clause`]. Agents and leaders of all versions send the remedy after its first semicolon.
+    pub fn cause_and_remedy(&self) -> (&str, Option<&str>) {
+        self.clause.split_once("; ").map_or((&self.clause, None), |(cause, remedy)| (cause, Some(remedy)))
+    }
+
     /// What is known if the leader's report is outdated.
     pub fn outdated() -> Self {
         Self {

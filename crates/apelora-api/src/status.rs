@@ -11,16 +11,7 @@ use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
 use utoipa::ToSchema;
 
-use crate::{NetworkLease, OpenEnum};
-
-/// The code of the finding that a member may still run instances that were taken from it.
-pub const MAY_RUN_TWICE: &str = "may_run_twice";
-/// The code of the finding that a running member has no network lease, and so sends nothing.
-pub const VALVE_CLOSED: &str = "valve_closed";
-/// The code of the finding that a member has booted, and its Incus waits for the network lease.
-pub const INCUS_WAITS: &str = "incus_waits";
-/// The code of the note that instances have not returned to a member that is back.
-pub const INSTANCES_AWAY: &str = "instances_away";
+use crate::{FindingKind, NetworkLease, OpenEnum, Passing};
 
 /// How the cluster is doing. The variants are ordered from good to bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -237,6 +228,18 @@ pub struct Finding {
     pub sentence: String,
     /// The next command to run, if there is one.
     pub command: Option<String>,
+}
+
+impl Finding {
+    /// Whether and when it passes by itself. One from a newer version is taken to last.
+    pub fn passing(&self) -> Passing {
+        FindingKind::of(&self.code).map_or(Passing::Never, |kind| kind.passing)
+    }
+
+    /// Whether a person must act now.
+    pub fn is_urgent(&self) -> bool {
+        self.needs_person && self.level == Level::Down
+    }
 }
 
 /// All instances of the cluster.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use apelora_api::{Level, Status};
+use apelora_api::{FindingCode, Level, Status};
 use apelora_maintenance::HoldEvent;
 use serde::{Deserialize, Serialize};
 
@@ -149,6 +149,6 @@ pub fn announce(memory: &Memory, input: &Input<'_>) -> Announced {
 /// `failing` says for each target that takes messages whether it keeps failing.
 pub fn may_beat(status: &Status, failing: &[bool]) -> bool {
     let is_watched =
-        status.level() != Level::Unknown && status.findings.iter().all(|f| f.code != "no_leader");
+        status.level() != Level::Unknown && status.findings.iter().all(|f| f.code != FindingCode::NoLeader);
     is_watched && (failing.is_empty() || failing.contains(&false))
 }

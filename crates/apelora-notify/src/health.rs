@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use apelora_api::{ServerStatus, Status};
+use apelora_api::{FindingCode, ServerStatus, Status};
 use apelora_fencing::status::Health;
 use serde::{Deserialize, Serialize};
 
@@ -61,7 +61,7 @@ impl HealthMemory {
             }
             let (new, old): (&str, &str) = (health.into(), before.health.into());
             lines.push(format!("The BMC of {name} reports the health {new}. Before, it was {old}."));
-            let offers = status.findings_about(name).filter(|finding| finding.code == "health");
+            let offers = status.findings_about(name).filter(|finding| finding.code == FindingCode::Health);
             for command in offers.filter_map(|finding| finding.command.clone()) {
                 lines.push(format!("If hardware has failed: `{command}`"));
                 commands.push(command);

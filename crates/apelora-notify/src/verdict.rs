@@ -9,7 +9,7 @@ mod text;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use apelora_api::{Finding, INCUS_WAITS, Level, MAY_RUN_TWICE, Status, VALVE_CLOSED};
+use apelora_api::{Finding, FindingCode as Code, Level, Passing, Status};
 use apelora_fencing::time::format_duration;
 use serde::{Deserialize, Serialize};
 
@@ -27,34 +27,6 @@ const RELAPSE_WINDOW: Duration = Duration::from_secs(3_600);
 const RECOVERY_WAIT: Duration = Duration::from_secs(120);
 /// The same, if something is down until that person acts.
 const URGENT_WAIT: Duration = Duration::from_secs(20);
-/// How long a finding must last that a change of leader, a returning host or a failure's first seconds also cause.
-const PASSING_TIME: Duration = Duration::from_secs(60);
-/// The codes of those findings.
-const OFTEN_PASSING: [&str; 19] = [
-    "agent_silent",
-    "arming",
-    "configuration_unavailable",
-    "host_behind",
-    "host_edited",
-    "not_joined",
-    "cluster_unreadable",
-    "leader_changes",
-    "not_armed",
-    "not_checked_yet",
-    "not_listed_yet",
-    "only_database",
-    "only_worker",
-    "peers_unheard",
-    "roster_unusable",
-    "successor_lacks_agents",
-    "successor_lacks_cluster",
-    "uuid_not_read_yet",
-    "view_disagrees",
-];
-/// How long a closed valve must last. After a boot or a network failure, an agent needs one request to open it.
-const VALVE_TIME: Duration = Duration::from_secs(6);
-/// How long a change of the roster may take before it counts as interrupted.
-const ROSTER_TIME: Duration = Duration::from_secs(300);
 /// The time between two reminders.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(4 * 3_600);
 
@@ -77,7 +49,7 @@ pub(crate) struct VerdictMemory {
     called_at: Option<Duration>,
     /// What got better recently, by [`Concern::subject`].
     flapping: BTreeMap<String, Flapping>,
-    /// Since when each code with a [`passing_time`] has been in the verdict.
+    /// Since when each code that may pass by itself has been in the verdict.
     appeared: BTreeMap<String, Duration>,
 }
 
@@ -143,8 +115,9 @@ impl VerdictMemory {
     /// Returns the message that is due.
     pub(crate) fn update(&mut self, status: &Status, now: Duration) -> Option<Update> {
         let lasting = self.without_young_findings(status, now);
-        let needs_no_view =
-            |finding: &Finding| [MAY_RUN_TWICE, VALVE_CLOSED, INCUS_WAITS].contains(&finding.code.as_str());
+        let needs_no_view = |it: &Finding| {
+            matches!(it.code.parse(), Ok(Code::MayRunTwice | Code::ValveClosed | Code::IncusWaits))
+        };
         let has_only_lost_view = |lasting: &Status| {
             shows_members(lasting) && !shows_members(status) && !lasting.findings.iter().any(needs_no_view)
         };
@@ -194,14 +167,13 @@ impl VerdictMemory {
 
     /// Returns `status` without the findings that may still pass by themselves; `None` if it has none.
     fn without_young_findings(&mut self, status: &Status, now: Duration) -> Option<Status> {
-        let codes = || status.findings.iter().map(|finding| &finding.code);
-        self.appeared.retain(|code, _| codes().any(|other| other == code));
-        for code in codes().filter(|code| passing_time(code).is_some()) {
-            self.appeared.entry(code.clone()).or_insert(now);
+        self.appeared.retain(|code, _| status.findings.iter().any(|finding| finding.code == *code));
+        for finding in status.findings.iter().filter(|finding| finding.passing() != Passing::Never) {
+            self.appeared.entry(finding.code.clone()).or_insert(now);
         }
         let is_young = |finding: &Finding| {
-            let time = passing_time(&finding.code).unwrap_or_default();
-            (Urgency::of(finding) != Some(Urgency::Urgent) || time == VALVE_TIME)
+            let time = Duration::from_secs(finding.passing().secs());
+            (Urgency::of(finding) != Some(Urgency::Urgent) || finding.passing() == Passing::OnRenewal)
                 && !self.announced.has_call(&finding.code)
                 && self.appeared.get(&finding.code).is_some_and(|since| now.abs_diff(*since) < time)
         };
@@ -328,17 +300,6 @@ impl VerdictMemory {
             most = most.max(entry.relapses);
         }
         most
-    }
-}
-
-/// How long a finding with `code` must last before it is announced; `None` if it need not.
-fn passing_time(code: &str) -> Option<Duration> {
-    match code {
-        VALVE_CLOSED | INCUS_WAITS => Some(VALVE_TIME),
-        "roster_changing" | "roster_outdated" => Some(ROSTER_TIME),
-        // The leader has waited for the other half.
-        "lease_agent_silent" => Some(PASSING_TIME / 2),
-        _ => OFTEN_PASSING.contains(&code).then_some(PASSING_TIME),
     }
 }
 

@@ -43,6 +43,23 @@ pub(crate) fn exists(path: &str) -> bool {
     })
 }
 
+/// Returns all that is set as code in the document or section that [`url`] leads to.
+#[cfg(test)]
+pub(crate) fn code_spans(path: &str) -> Vec<String> {
+    let (path, anchor) = path.split_once('#').unwrap_or((path, ""));
+    let events = parse(markdown(path).unwrap());
+    let headings = headings(&events);
+    let mut bounds = headings.iter().skip_while(|it| it.anchor != anchor).map(|it| it.index);
+    let section = &events[bounds.next().unwrap_or(0)..bounds.next().unwrap_or(events.len())];
+    let code = |pair: &[Event<'_>]| match pair {
+        [_, Event::Code(text)] | [Event::Start(Tag::CodeBlock(_)), Event::Text(text)] => {
+            Some(text.to_string())
+        }
+        _ => None,
+    };
+    section.windows(2).filter_map(code).collect()
+}
+
 /// Returns the source of the document at a path below `/ui/docs/`.
 pub(crate) fn markdown(path: &str) -> Option<&'static str> {
     DOCUMENTS.iter().find(|(file, _)| url_path(file) == path).map(|(_, markdown)| *markdown)

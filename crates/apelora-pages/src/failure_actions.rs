@@ -1,6 +1,6 @@
 //! What a person can do about a failed server at once: keep it on, or open its BMC.
 
-use apelora_api::{Finding, MapEntry, MemberDetail};
+use apelora_api::{Finding, FindingCode as Code, MapEntry, MemberDetail};
 use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::condition::MemberState;
 use maud::{Markup, html};
@@ -9,13 +9,13 @@ use crate::form::{FormAction, submit};
 use crate::text::{server_url, url_encode};
 
 /// The codes of the findings that say what has become of a failed server.
-const FAILURE_CODES: [&str; 4] = ["silent", "booting", "not_proven_off", "proven_off"];
+const FAILURE_CODES: [Code; 4] = [Code::Silent, Code::Booting, Code::NotProvenOff, Code::ProvenOff];
 
 /// Renders the actions for a failed server, if `finding` is the one about its failure.
 pub(crate) fn render(finding: &Finding, detail: &MemberDetail, may_lock: bool) -> Markup {
     let member = &detail.member;
     let name = &member.name;
-    if !FAILURE_CODES.contains(&finding.code.as_str()) || !finding.members.contains(name) {
+    if !FAILURE_CODES.iter().any(|code| finding.code == *code) || !finding.members.contains(name) {
         return html! {};
     }
     let is_counting_down = member.condition.will_be_switched_off

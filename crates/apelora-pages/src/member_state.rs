@@ -1,13 +1,13 @@
 //! The status badge of a server: a short label, a colour and a shape.
 
-use apelora_api::{Member, Status};
+use apelora_api::{Finding, Member, Status};
 use apelora_fencing::ReasonCode;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::MemberState;
 use maud::{Markup, html};
 
+use crate::network_lease;
 use crate::text::sentence;
-use crate::{network_lease, verdict};
 
 /// The severity of a status, which determines its colour and shape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,7 +61,7 @@ pub(crate) fn tone_and_label(status: &Status, member: &Member) -> (Tone, &'stati
         MemberState::NotAMember => (Tone::Off, "Removed"),
         MemberState::Healthy | MemberState::Unprotected => (Tone::Fine, "Running"),
     };
-    let is_urgent = tone != Tone::Fine && status.findings_about(&member.name).any(verdict::is_urgent);
+    let is_urgent = tone != Tone::Fine && status.findings_about(&member.name).any(Finding::is_urgent);
     (if is_urgent { Tone::Wrong } else { tone }, label)
 }
 

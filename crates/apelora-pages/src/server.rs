@@ -1,7 +1,7 @@
 //! The page of one server.
 
 use apelora_api::{
-    Finding, Incident, Instances, Level, MAY_RUN_TWICE, MaintenanceEntry, Member, MemberDetail, PastState,
+    Finding, FindingCode, Incident, Instances, Level, MaintenanceEntry, Member, MemberDetail, PastState,
     PowerLock, Status,
 };
 use apelora_fencing::Way;
@@ -78,7 +78,7 @@ pub fn server(viewer: &Viewer, page: &ServerPage<'_>, permissions: &ServerPermis
         (headline(status, detail).render(Some(breadcrumbs)))
         @if let Some(server) = server { (server_summary::card(status, server, member)) }
         (verdict::problems_with_actions(&findings, Some(&member.name), &actions))
-        @if permissions.dismiss && findings.iter().any(|finding| finding.code == MAY_RUN_TWICE) {
+        @if permissions.dismiss && findings.iter().any(|finding| finding.code == FindingCode::MayRunTwice) {
             (dismiss_card(viewer, member))
         }
         @if may_confirm && !member.held { (confirmation_card(viewer, member)) }
@@ -90,7 +90,7 @@ pub fn server(viewer: &Viewer, page: &ServerPage<'_>, permissions: &ServerPermis
         }
         @if permissions.end_boot && may_be_booting(member) { (end_boot_card(viewer, member)) }
         @if has_failed(member) { (failure_timeline::card(clock, detail, page.incidents, true)) }
-        @if findings.iter().all(|finding| finding.code != MAY_RUN_TWICE) { (verdict::away(status.product, server.into_iter(), true)) }
+        @if findings.iter().all(|finding| finding.code != FindingCode::MayRunTwice) { (verdict::away(status.product, server.into_iter(), true)) }
         @if member.has_work_lock() { (planned_work_card(viewer, member, &permissions.holds)) }
         (instances::card(status, page.instances, &member.name))
         @if let Some((server, node)) = server.zip(member.node_uuid.as_ref()) {
@@ -138,7 +138,7 @@ fn headline(status: &Status, detail: &MemberDetail) -> Headline {
     let title = match member.condition.state {
         MemberState::Healthy | MemberState::Unprotected => {
             return match status.server(name) {
-                _ if status.findings_about(name).any(verdict::is_urgent) => {
+                _ if status.findings_about(name).any(Finding::is_urgent) => {
                     Headline::new(Tone::Wrong, format!("{name} runs, but you are needed."))
                 }
                 Some(server) if server.protected => {

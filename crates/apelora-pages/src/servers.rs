@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use apelora_api::{
-    AuditRow, Finding, INSTANCES_AWAY, Incident, Leader, LeaderState, Member, MemberDetail, Members,
-    PastState, ServerStatus, Status,
+    AuditRow, Finding, FindingCode, Incident, Leader, LeaderState, Member, MemberDetail, Members, PastState,
+    ServerStatus, Status,
 };
 use maud::{Markup, html};
 
@@ -70,8 +70,9 @@ pub fn servers(viewer: &Viewer, page: &ServersPage<'_>) -> String {
     let actions = |finding: &Finding| {
         html! { @for failed in page.failures { (failure_actions::render(finding, &failed.detail, failed.may_lock)) } }
     };
-    let is_reported =
-        |server: &&ServerStatus| status.findings_about(&server.name).any(|it| it.code == INSTANCES_AWAY);
+    let is_reported = |server: &&ServerStatus| {
+        status.findings_about(&server.name).any(|it| it.code == FindingCode::InstancesAway)
+    };
     let content = html! {
         (verdict::headline(status).render(None))
         (verdict::problems_with_actions(&findings, None, &actions))

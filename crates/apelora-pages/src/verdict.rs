@@ -1,8 +1,8 @@
 //! Shows the verdict: its headline, and its findings with what to do.
 
-use apelora_api::{Brief, Finding, INSTANCES_AWAY, Level, ServerStatus, Status};
-use apelora_fencing::Product;
+use apelora_api::{Brief, Finding, FindingCode, FindingKind, Level, ServerStatus, Status};
 use apelora_fencing::product::return_by_hand;
+use apelora_fencing::{Product, ReasonCode};
 use maud::{Markup, html};
 
 use crate::documents;
@@ -17,65 +17,6 @@ pub(crate) type Actions<'a> = &'a dyn Fn(&Finding) -> Markup;
 
 /// Maximum number of findings that are not folded away.
 const OPEN_MAX: usize = 6;
-
-/// The documents that help with findings: the findings' codes, the link's text and the document.
-const RUNBOOKS: &[(&[&str], &str, &str)] = &[
-    (&["not_proven_off"], "Runbook: not proven off", "runbooks/night#a-member-is-silent-and-not-proven-off"),
-    (&["proven_off"], "Runbook: bring it back", "runbooks/night#bring-a-failed-server-back"),
-    (
-        &["silent", "booting", "evacuated_and_silent", "instances_down"],
-        "Runbook: first look",
-        "runbooks/night#first-look",
-    ),
-    (&["no_leader"], "Runbook: no worker leads", "runbooks/night#no-worker-leads"),
-    (
-        &["hardware_mismatch", "distrusted"],
-        "Runbook: the wrong BMC",
-        "runbooks/night#a-bmc-belongs-to-another-server",
-    ),
-    (
-        &["locked_and_silent", "work_overdue"],
-        "Runbook: somebody else's lock",
-        "runbooks/planned-work#somebody-elses-lock",
-    ),
-    (&["not_mapped", "mapping_invalid", "not_a_member"], "Guide: connect a BMC", "bmcs#add-a-bmc"),
-    (&["bmc_maps_differ"], "Guide: the join file", "setup#the-join-file"),
-    (&["not_joined", "no_shutdown_lock"], "Guide: add a server", "hosts#add-a-server"),
-    (
-        &["host_behind", "host_edited", "agent_silent", "configuration_unavailable"],
-        "Guide: the hosts",
-        "hosts#when-a-host-is-away",
-    ),
-    (&["backup_failing"], "Guide: backups", "install#backups"),
-    (&["certificate_ends"], "Guide: certificates", "security#what-expires"),
-    (&["host_left"], "Guide: replace a server", "hosts#replace-remove-grow"),
-    (&["no_node"], "Guide: connect a server to its node", "bmcs#the-bmc-map"),
-    (&["cluster_unreadable"], "Runbook: no answer", "runbooks/night#the-cluster-does-not-answer"),
-    (&["dry_run"], "Guide: protect a cluster", "protect"),
-    (&["only_worker", "only_database"], "Guide: set up more hosts", "setup"),
-    (&["no_room", "no_restart_target"], "Where instances go", "recovery#where-instances-go"),
-    (
-        &[
-            "valve_closed",
-            "incus_waits",
-            "barred",
-            "outlived_bar",
-            "lease_agent_silent",
-            "peers_unheard",
-            "roster_changing",
-            "roster_outdated",
-            "roster_unusable",
-            "not_armed",
-            "needs_bmc",
-            "bypasses_valve",
-            "successor_lacks_agents",
-        ],
-        "Guide: the network lease",
-        "network-lease",
-    ),
-    (&["storage_leases"], "Storage leases", "storage-leases"),
-    (&["immovable"], "What restarts", "recovery#what-restarts"),
-];
 
 /// The verdict as the headline of a page, followed by the instances that a failure concerns.
 pub(crate) fn headline(status: &Status) -> Headline {
@@ -101,14 +42,9 @@ pub(crate) fn tone(status: &Status) -> Tone {
     match status.level() {
         Level::Protected => Tone::Fine,
         Level::Unknown => Tone::Wrong,
-        Level::Down if status.findings.iter().any(is_urgent) => Tone::Wrong,
+        Level::Down if status.findings.iter().any(Finding::is_urgent) => Tone::Wrong,
         Level::AtRisk | Level::Down => Tone::Wait,
     }
-}
-
-/// Whether a person must act now.
-pub(crate) fn is_urgent(finding: &Finding) -> bool {
-    finding.needs_person && finding.level == Level::Down
 }
 
 fn is_note(finding: &Finding) -> bool {
@@ -152,7 +88,10 @@ pub(crate) fn problems_with_actions(
 
 /// Renders the findings that leave the cluster protected. `server` names the server whose page shows them.
 pub(crate) fn notes(findings: &[&Finding], server: Option<&str>) -> Markup {
-    let notes = findings.iter().copied().filter(|finding| is_note(finding) && finding.code != INSTANCES_AWAY);
+    let notes = findings
+        .iter()
+        .copied()
+        .filter(|finding| is_note(finding) && finding.code != FindingCode::InstancesAway);
     card("notes", "Worth knowing", &notes.collect::<Vec<_>>(), server, &|_| html! {})
 }
 
@@ -196,7 +135,7 @@ fn card(id: &str, title: &str, findings: &[&Finding], server: Option<&str>, acti
 }
 
 fn item(finding: &Finding, server: Option<&str>, actions: Actions<'_>) -> Markup {
-    let runbook = RUNBOOKS.iter().find(|(codes, ..)| codes.contains(&finding.code.as_str()));
+    let runbook = FindingKind::of(&finding.code).and_then(|kind| kind.runbook);
     let command = finding.command.as_deref().filter(|command| !finding.sentence.contains(command));
     // A page replaces the commands that only show something.
     let shown_server = finding
@@ -211,7 +150,7 @@ fn item(finding: &Finding, server: Option<&str>, actions: Actions<'_>) -> Markup
             div {
                 p {
                     (prose(&finding.sentence))
-                    @if let Some((_, text, path)) = runbook { " " a href=(documents::url(path)) { (text) } }
+                    @if let Some((text, path)) = runbook { " " a href=(documents::url(path)) { (text) } }
                     @if let Some(name) = shown_server.filter(|name| Some(*name) != server) {
                         " " a href=(server_url(name)) { "Open " (name) }
                     }
@@ -231,9 +170,11 @@ fn item(finding: &Finding, server: Option<&str>, actions: Actions<'_>) -> Markup
 
 /// Returns the id and the name of the card on the Settings page whose form deals with `finding`.
 fn settings_card(finding: &Finding) -> Option<(&'static str, &'static str)> {
-    match finding.code.as_str() {
-        "dry_run" => Some(("protection", "Enable protection")),
-        "no_message_target" | "target_failing" => Some(("targets", "Targets of messages")),
+    match finding.code.parse() {
+        _ if finding.code == ReasonCode::DryRun.as_str() => Some(("protection", "Enable protection")),
+        Ok(FindingCode::NoMessageTarget | FindingCode::TargetFailing) => {
+            Some(("targets", "Targets of messages"))
+        }
         _ => None,
     }
 }
@@ -253,10 +194,39 @@ fn urgency(finding: &Finding) -> Markup {
 mod tests {
     use super::*;
 
+    fn kinds() -> impl Iterator<Item = FindingKind> {
+        let refusals = ReasonCode::ALL.iter().copied().map(FindingKind::refusal);
+        FindingCode::ALL.iter().map(|code| code.kind()).chain(refusals)
+    }
+
     #[test]
     fn every_runbook_exists() {
-        for (_, _, path) in RUNBOOKS {
+        for (_, path) in kinds().filter_map(|kind| kind.runbook) {
             assert!(documents::exists(path), "{path}");
+        }
+    }
+
+    #[test]
+    fn the_runbook_of_a_call_names_its_code_or_a_command_of_its_remedy() {
+        let helps = |kind: &FindingKind| {
+            let spans = kind.runbook.map(|(_, path)| documents::code_spans(path)).unwrap_or_default();
+            let mut commands = kind.remedy.split('`').skip(1).step_by(2);
+            spans.iter().any(|span| span == kind.code)
+                || commands.any(|command| spans.iter().any(|span| span.contains(command)))
+        };
+        let lacking = kinds().filter(|kind| !kind.remedy.is_empty() && !helps(kind));
+        assert_eq!(lacking.map(|kind| (kind.code, kind.runbook)).collect::<Vec<_>>(), []);
+    }
+
+    #[test]
+    fn a_finding_from_a_newer_version_is_shown_without_a_link() {
+        for (code, has_link) in [("may_run_twice", true), ("tls_pin", true), ("of_a_newer_version", false)] {
+            let finding: Finding = serde_json::from_value(serde_json::json!({
+                "code": code, "level": "down", "needs_person": true, "members": [], "sentence": "It burns.",
+            }))
+            .unwrap();
+            let card = problems(&[&finding], None).into_string();
+            assert!(card.contains("It burns.") && card.contains("/ui/docs/") == has_link, "{card}");
         }
     }
 

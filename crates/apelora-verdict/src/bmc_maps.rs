@@ -2,18 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use apelora_api::{Finding, Level};
+use apelora_api::{Finding, FindingCode as Code};
 use apelora_fencing::MemberName;
 use apelora_fencing::worker_report::WorkerReport;
 
 use crate::facts::{CurrentPass, Facts};
-use crate::findings::finding;
+use crate::findings::call;
 use crate::hosts;
-use crate::text::Names;
+use crate::text::{Names, group};
 
-/// How to give a host the map and the passwords of another. [`ALIGN_COMMAND`] is the last step.
-pub(crate) const ALIGN: &str = "Run `apelora setup` on the host with the right map, copy its /etc/apelora/join.json to \
-                                the other host, and join with it there.";
+/// The last step in giving a host the map and the passwords of another.
 pub(crate) const ALIGN_COMMAND: &str = "apelora setup --join join.json";
 
 /// Returns a finding for each worker that could lead, and would not use the same BMCs as the leader.
@@ -38,23 +36,16 @@ fn difference(leader: &WorkerReport, other: &WorkerReport) -> Option<Finding> {
             _ => None,
         },
     };
-    let (mut groups, mut all) = (Vec::<(String, Names)>::new(), Names::default());
-    for member in ours.keys().chain(theirs.keys()).collect::<BTreeSet<_>>() {
-        let Some(text) = describe(member) else { continue };
-        all.0.push(member.to_string());
-        match groups.iter_mut().find(|(known, _)| *known == text) {
-            Some((_, members)) => members.0.push(member.to_string()),
-            None => groups.push((text, Names::from_iter([member]))),
-        }
-    }
+    let members: BTreeSet<_> = ours.keys().chain(theirs.keys()).collect();
+    let differences = members.iter().filter_map(|member| Some((describe(member)?, member)));
+    let all: Names = differences.clone().map(|(_, member)| member).collect();
+    let groups = group(differences);
     let parts: Vec<_> = groups.iter().map(|(text, members)| format!("{text} for {members}")).collect();
     (!parts.is_empty()).then(|| {
         let sentence = format!(
-            "The BMC maps of the workers {leader_name} and {other_name} differ: {}. Either can lead when a server fails. \
-             {ALIGN}",
+            "The BMC maps of the workers {leader_name} and {other_name} differ: {}. Either can lead when a server fails.",
             parts.join("; ")
         );
-        let draft = finding("bmc_maps_differ", Level::AtRisk, sentence).about(&all).needing_person();
-        draft.with_command(ALIGN_COMMAND.to_owned()).into()
+        call(Code::BmcMapsDiffer, &sentence).about(&all).with_command(ALIGN_COMMAND).into()
     })
 }

@@ -1,11 +1,11 @@
 //! Sums the verdict up in one or two short sentences, which name no instance.
 
-use apelora_api::{Brief, Level, Status};
+use apelora_api::{Brief, Finding, Level, Status};
 use apelora_fencing::ReasonCode;
 use apelora_fencing::condition::MemberState;
 
 use crate::facts::{Facts, Server};
-use crate::headline::{Outcome, failed_servers, is_planned};
+use crate::headline::{CANNOT_TELL, Outcome, count_protected, failed_servers, is_planned};
 use crate::instances::Placed;
 use crate::text::Names;
 
@@ -23,11 +23,11 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
         (count, true) => Some(format!("{count} instances are down.")),
         (count, false) => Some(format!("{count} instances may be down.")),
     };
-    let is_needed =
-        status.findings.iter().any(|finding| finding.needs_person && finding.level == Level::Down);
-    let call = is_needed.then(|| "You are needed.".to_owned());
+    let call = status.findings.iter().any(Finding::is_urgent).then(|| "You are needed.".to_owned());
     let planned: Vec<_> = facts.members().filter(|server| is_planned(status, server)).collect();
     let work = (!planned.is_empty()).then(|| format!("{}.", clause(&planned, "in planned work")));
+    let protection =
+        if status.level() == Level::Unknown { CANNOT_TELL.to_owned() } else { count_protected(status) };
     let sentences = match down {
         _ if !failed.is_empty() => {
             let is_calm = outcome.restarted.is_empty();
@@ -35,24 +35,13 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
             [Some(describe_failed(&failed)), rest]
         }
         Some(down) => [Some(down), call.or(work)],
-        None => [Some(protection(status)), call.or(work).or_else(|| advice(status))],
+        None => [Some(protection), call.or(work).or_else(|| advice(status))],
     };
     Brief {
         title: sentences.into_iter().flatten().collect::<Vec<_>>().join(" "),
         restarting: outcome.restarting.0,
         restarted: outcome.restarted.0,
         left_stopped: outcome.left_stopped.0,
-    }
-}
-
-fn protection(status: &Status) -> String {
-    match (status.protected, status.servers.len()) {
-        _ if status.level() == Level::Unknown => {
-            "This host cannot tell whether the servers are protected.".to_owned()
-        }
-        (protected, 1) => format!("{protected} of 1 server is protected."),
-        (1, total) => format!("1 of {total} servers is protected."),
-        (protected, total) => format!("{protected} of {total} servers are protected."),
     }
 }
 

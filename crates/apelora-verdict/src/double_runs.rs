@@ -2,7 +2,7 @@
 //!
 //! The finding is stored with the member, so it shows whether or not a worker leads.
 
-use apelora_api::{Finding, Level, MAY_RUN_TWICE};
+use apelora_api::{Finding, FindingCode as Code};
 use apelora_fencing::Product;
 use apelora_fencing::foreign_text::{quotable, shell_quote};
 use apelora_fencing::stored_rows::DoubleRun;
@@ -33,7 +33,7 @@ pub(crate) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
             instances.pick("was", "were"),
             shell_quote(name)
         );
-        let draft = finding(MAY_RUN_TWICE, Level::Down, sentence).about(&Names::from_iter([name]));
+        let draft = finding(Code::MayRunTwice, sentence).about_member(name);
         Some(draft.needing_person().with_command(format!("apelora member show {}", shell_quote(name))).into())
     };
     facts.servers.iter().filter_map(describe).collect()

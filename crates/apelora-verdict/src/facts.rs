@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_api::{Level, NetworkLease};
+use apelora_api::{Finding, FindingCode as Code, Level, NetworkLease};
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::restart_plan::PlanKind;
@@ -13,6 +13,7 @@ use apelora_fencing::wait::Wait;
 use apelora_fencing::worker_report::WorkerReport;
 use apelora_fencing::{MemberName, Product, ProofKind, ReasonCode};
 
+use crate::findings::finding;
 use crate::instances::is_restarting;
 
 /// Everything that the verdict depends on.
@@ -101,65 +102,43 @@ pub struct Server<'a> {
     pub is_in_maintenance: bool,
 }
 
-/// Why nothing can be said about the members.
-pub(crate) struct MissingView {
-    pub(crate) code: &'static str,
-    pub(crate) level: Level,
-    pub(crate) needs_person: bool,
-    pub(crate) headline: &'static str,
-    pub(crate) sentence: String,
-}
-
 impl<'a> LeaderView<'a> {
-    /// Returns the leader's pass, if it shows the members as they are now.
-    pub(crate) fn usable(&self) -> Result<&CurrentPass<'a>, MissingView> {
-        let (code, level, needs_person, headline, sentence) = match self {
-            Self::Current(CurrentPass { problem: Some(_), refuses_certificate: true, .. }) => (
-                "cluster_unreadable",
-                Level::Down,
-                true,
-                "The worker cannot verify the cluster's new certificate, so no server is protected.",
-                format!(
-                    "{} {}",
-                    ReasonCode::ClusterCertificate.sentence(),
-                    ReasonCode::ClusterCertificate.remedy()
-                ),
-            ),
-            Self::Current(CurrentPass { problem: Some((problem, time)), .. }) => (
-                "cluster_unreadable",
-                Level::Down,
-                Wait::MemberList.is_over(*time),
-                "The cluster does not answer, so no server is protected.",
-                format!(
-                    "Nothing is switched off or restarted while the member list cannot be read. If that lasts, look at \
-                     the servers, their network and APELORA_INCUS_URL. The worker says: {}.",
+    /// Returns the leader's pass, if it shows the members as they are now. Otherwise returns a headline and its finding.
+    pub(crate) fn usable(&self) -> Result<&CurrentPass<'a>, (&'static str, Box<Finding>)> {
+        let (headline, draft) = match self {
+            Self::Current(CurrentPass { problem: Some(_), refuses_certificate: true, .. }) => {
+                let reason = ReasonCode::ClusterCertificate;
+                let sentence = format!("{} {}", reason.sentence(), reason.remedy());
+                (
+                    "The worker cannot verify the cluster's new certificate, so no server is protected.",
+                    finding(Code::ClusterUnreadable, sentence).needing_person(),
+                )
+            }
+            Self::Current(CurrentPass { problem: Some((problem, time)), .. }) => {
+                let sentence = format!(
+                    "Nothing is switched off or restarted while the member list cannot be read. {} The worker says: {}.",
+                    Code::ClusterUnreadable.kind().remedy,
                     problem.trim_end_matches('.')
-                ),
-            ),
+                );
+                let is_over = Wait::MemberList.is_over(*time);
+                let draft = finding(Code::ClusterUnreadable, sentence).needing_person_if(is_over);
+                ("The cluster does not answer, so no server is protected.", draft)
+            }
             Self::Current(leading) => return Ok(leading),
             Self::Changing(text) => (
-                "leader_changes",
-                Level::Down,
-                false,
                 "No server is watched until a worker has taken the lead.",
-                text.clone(),
+                finding(Code::LeaderChanges, text.clone()).at(Level::Down),
             ),
             Self::Stale(text) => (
-                "no_leader",
-                Level::Down,
-                true,
                 "Nobody watches the servers, so none is protected.",
-                text.clone(),
+                finding(Code::NoLeader, text.clone()).needing_person(),
             ),
             Self::Unknown(text) => (
-                "cannot_tell",
-                Level::Unknown,
-                true,
                 "This host cannot tell how the servers are.",
-                text.clone(),
+                finding(Code::CannotTell, text.clone()).needing_person(),
             ),
         };
-        Err(MissingView { code, level, needs_person, headline, sentence })
+        Err((headline, Box::new(draft.into())))
     }
 }
 

@@ -1,13 +1,13 @@
 //! Answers whether anything is down now: servers that have failed or are in planned work, and their instances.
 
-use apelora_api::{Activity, Finding, Level, NetworkLease};
+use apelora_api::{Activity, Finding, FindingCode as Code, FindingKind, Level, NetworkLease};
 use apelora_fencing::ReasonCode;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::foreign_text::shell_quote;
 use apelora_fencing::status::InstanceStatus;
 
 use crate::facts::{Facts, Server};
-use crate::findings::{Draft, finding};
+use crate::findings::{Draft, call, finding};
 use crate::instances::{Placed, has_activity, is_restarting, label};
 use crate::text::Names;
 
@@ -58,16 +58,16 @@ fn about_server(server: &Server<'_>, down: &Names) -> Option<Draft> {
                 " Nothing was switched off. If it has power, it reboots itself within three minutes of reaching the others, \
                  unless it is locked; otherwise repair it and switch it on."
             } else if needs_person && !is_recovering {
-                " Repair it and switch it on: Apelora never does."
+                &format!(" {}", Code::ProvenOff.kind().remedy)
             } else {
                 ""
             };
-            let draft = finding(condition.state.as_str(), level, format!("{explanation}{advice}"));
+            let draft = in_state(condition.state, format!("{explanation}{advice}")).at(level);
             return Some(draft.needing_person_if(needs_person));
         }
         _ if server.is_flapping() => {
             let level = if server.runs() { Level::AtRisk } else { Level::Down };
-            return Some(finding("flapping", level, explanation).needing_person());
+            return Some(finding(Code::Flapping, explanation).at(level).needing_person());
         }
         MemberState::BeingSwitchedOff => (Level::Down, explanation),
         // Its brief form lacks the reason of the lock, which is not Apelora's text.
@@ -88,18 +88,23 @@ fn about_server(server: &Server<'_>, down: &Names) -> Option<Draft> {
         {
             let sentence =
                 format!("{name} is Offline, but reaches the cluster's database. It may be coming back.");
-            return Some(finding(condition.state.as_str(), Level::Down, sentence));
+            return Some(finding(Code::Silent, sentence));
         }
         // The cluster never lists an evacuated server as Offline, and such servers are often switched off.
         MemberState::Silent
             if server.is_evacuated() && down.is_empty() && !is_recovering && !condition.needs_person =>
         {
-            let sentence = format!("{explanation} Look at it unless that is planned.");
-            return Some(finding("evacuated_and_silent", Level::AtRisk, sentence).needing_person());
+            return Some(call(Code::EvacuatedAndSilent, &explanation));
         }
         _ => (Level::Down, explanation),
     };
-    Some(finding(condition.state.as_str(), level, sentence).needing_person_if(condition.needs_person))
+    Some(in_state(condition.state, sentence).at(level).needing_person_if(condition.needs_person))
+}
+
+/// Begins the finding about a failed server, whose code is the name of its state.
+fn in_state(state: MemberState, sentence: String) -> Draft {
+    let code = state.as_str();
+    Draft::new(FindingKind { code, ..code.parse().unwrap_or(Code::Unknown).kind() }, sentence)
 }
 
 /// Describes planned work without the reason that a person gave, which is not Apelora's text.
@@ -114,7 +119,7 @@ fn planned_work(server: &Server<'_>, down: &Names) -> Draft {
              member end-boot {quoted}`.",
             quoted = shell_quote(name)
         );
-        return finding("locked_and_silent", Level::Down, sentence).needing_person();
+        return finding(Code::LockedAndSilent, sentence).needing_person();
     }
     let state = match server.condition.state {
         _ if server.is_cut_off() => "is cut off",
@@ -129,7 +134,7 @@ fn planned_work(server: &Server<'_>, down: &Names) -> Draft {
     } else {
         Level::AtRisk
     };
-    finding("planned_work", level, format!("{name} is in planned work and {state}.{waiting}"))
+    finding(Code::PlannedWork, format!("{name} is in planned work and {state}.{waiting}")).at(level)
 }
 
 /// Describes the instances that are down or in trouble although their server's own finding does not say so.
@@ -147,12 +152,12 @@ fn about_instances(server: &Server<'_>, down: &Names) -> Option<Draft> {
         let (need, example) = (names.pick("needs", "need"), names.pick("", names.first()));
         let colon = names.pick("", ": ");
         let sentence = format!("{names} {need} you. {example}{colon}{}", first.sentence);
-        return Some(finding("instances_down", Level::Down, sentence).needing_person());
+        return Some(finding(Code::InstancesDown, sentence).needing_person());
     }
     let restarting: Names = server.instances().iter().filter(|own| is_restarting(own)).map(label).collect();
     if !restarting.is_empty() {
         let sentence = format!("{restarting} left {} and {} being restarted.", server.name, restarting.is());
-        return Some(finding("instances_restarting", Level::Down, sentence));
+        return Some(finding(Code::InstancesRestarting, sentence));
     }
     (server.runs() && !down.is_empty()).then(|| {
         let has_error = server.instances().iter().any(|own| has_activity(own, Activity::Error));
@@ -164,7 +169,7 @@ fn about_instances(server: &Server<'_>, down: &Names) -> Option<Draft> {
             ),
             false => format!("{down} {} not started yet on {}.", down.pick("has", "have"), server.name),
         };
-        finding("instances_starting", Level::AtRisk, sentence)
+        finding(Code::InstancesStarting, sentence)
     })
 }
 
@@ -175,6 +180,6 @@ fn about_overdue_work(server: &Server<'_>) -> Option<Draft> {
             "The planned work on {name} should be over, and its power is still locked. End it with `apelora member work \
              stop {quoted}`, or give it more time with `apelora member work start {quoted} --until TIME`.", quoted = shell_quote(name)
         );
-        finding("work_overdue", Level::AtRisk, sentence).needing_person()
+        finding(Code::WorkOverdue, sentence).needing_person()
     })
 }

@@ -1,39 +1,57 @@
-//! Builds findings.
+//! Builds findings from their rows in the table.
 
-use apelora_api::{Finding, Level, OpenEnum};
+use apelora_api::{Finding, FindingCode, FindingKind, Level, OpenEnum};
+use apelora_fencing::MemberName;
 
 use crate::text::Names;
 
 /// A finding that is being built.
-pub(crate) struct Draft(Finding);
+pub(crate) struct Draft(Finding, FindingKind);
 
-/// Begins a finding that needs no person and is about no member.
-pub(crate) fn finding(code: &str, level: Level, sentence: String) -> Draft {
-    Draft(Finding {
-        code: code.to_owned(),
-        level: OpenEnum::Known(level),
-        needs_person: false,
-        members: Vec::new(),
-        sentence,
-        command: None,
-    })
+/// Begins a finding that has its usual level, needs no person and is about no member.
+pub(crate) fn finding(code: FindingCode, sentence: String) -> Draft {
+    Draft::new(code.kind(), sentence)
+}
+
+/// Begins a finding that needs a person. The table's remedy follows `cause`.
+pub(crate) fn call(code: FindingCode, cause: &str) -> Draft {
+    finding(code, format!("{cause} {}", code.kind().remedy)).needing_person()
 }
 
 impl Draft {
+    pub(crate) fn new(kind: FindingKind, sentence: String) -> Self {
+        let (code, level) = (kind.code.to_owned(), OpenEnum::Known(kind.levels[0]));
+        Self(Finding { code, level, needs_person: false, members: Vec::new(), sentence, command: None }, kind)
+    }
+
+    pub(crate) fn at(self, level: Level) -> Self {
+        debug_assert!(self.1.levels.contains(&level), "the row of {} lacks {level:?}", self.1.code);
+        Self(Finding { level: OpenEnum::Known(level), ..self.0 }, self.1)
+    }
+
     pub(crate) fn needing_person(self) -> Self {
         self.needing_person_if(true)
     }
 
     pub(crate) fn needing_person_if(self, needs_person: bool) -> Self {
-        Self(Finding { needs_person, ..self.0 })
+        debug_assert!(!needs_person || !self.1.remedy.is_empty(), "{} has no remedy", self.1.code);
+        Self(Finding { needs_person, ..self.0 }, self.1)
     }
 
     pub(crate) fn about(self, members: &Names) -> Self {
-        Self(Finding { members: members.0.clone(), ..self.0 })
+        Self(Finding { members: members.0.clone(), ..self.0 }, self.1)
     }
 
-    pub(crate) fn with_command(self, command: impl Into<Option<String>>) -> Self {
-        Self(Finding { command: command.into(), ..self.0 })
+    pub(crate) fn about_member(self, member: &MemberName) -> Self {
+        self.about(&Names::from_iter([member]))
+    }
+
+    pub(crate) fn with_command(self, command: impl Into<String>) -> Self {
+        self.with_any_command(Some(command.into()))
+    }
+
+    pub(crate) fn with_any_command(self, command: Option<String>) -> Self {
+        Self(Finding { command, ..self.0 }, self.1)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use apelora_api::{
-    Activity, Finding, INCUS_WAITS, Level, NetworkLease, ServerStatus, Status, Unarmed, VALVE_CLOSED,
+    Activity, Finding, FindingCode as Code, Level, NetworkLease, OpenEnum, ServerStatus, Status, Unarmed,
 };
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::recovery::RestartStep;
@@ -12,11 +12,13 @@ use apelora_fencing::{ProofKind, ReasonCode};
 
 use crate::facts::{Facts, Server};
 use crate::instances::{Placed, has_activity, is_restarting, label, step};
-use crate::text::Names;
+use crate::text::{Names, group};
+
+pub(crate) const CANNOT_TELL: &str = "This host cannot tell whether the servers are protected.";
 
 /// Composes the headline of `status`, which is complete otherwise.
 pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status) -> String {
-    let has_code = |code: &str| status.findings.iter().any(|finding| finding.code == code);
+    let has_code = |code: Code| status.findings.iter().any(|finding| finding.code == code);
     let is_planned = |server: &Server<'_>| is_planned(status, server);
     let failed = failed_servers(facts, status);
     let off: Names = failed.iter().filter(|server| server.is_off()).map(|server| server.name).collect();
@@ -32,30 +34,25 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
     sentences.extend(outcome.describe(has_cut_off));
     for finding in &status.findings {
         let names = Names::from_iter(&finding.members);
-        match finding.code.as_str() {
-            VALVE_CLOSED => {
+        match finding.code.parse() {
+            Ok(Code::ValveClosed) => {
                 sentences.push(format!("{names} {} no network lease.", names.pick("has", "have")));
             }
-            INCUS_WAITS => sentences.push(format!("Incus waits on {names}.")),
+            Ok(Code::IncusWaits) => sentences.push(format!("Incus waits on {names}.")),
             _ => {}
         }
     }
     let is_settled =
-        off.0.len() == failed.len() && !has_code("other_failure") && outcome.restarting.is_empty();
+        off.0.len() == failed.len() && !has_code(Code::OtherFailure) && outcome.restarting.is_empty();
     match (off.is_empty(), status.protected) {
         _ if !is_settled && !sentences.is_empty() => {}
         (false, 0) if outcome.awaited.len() < off.0.len() => {
             sentences.push(format!("Until {}, a second failure needs you.", comeback(&off, has_cut_off)));
         }
         (false, 0) => sentences.push("Until then, a second failure needs you.".to_owned()),
-        (true, _) if status.level() == Level::Unknown => {
-            sentences.push("This host cannot tell whether the servers are protected.".to_owned());
-        }
-        (_, protected) => {
-            let total = status.servers.len();
-            let servers = if total == 1 { "server" } else { "servers" };
-            let is = if protected == 1 || total == 1 { "is" } else { "are" };
-            sentences.push(format!("{protected} of {total} {servers} {is} protected."));
+        (true, _) if status.level() == Level::Unknown => sentences.push(CANNOT_TELL.to_owned()),
+        _ => {
+            sentences.push(count_protected(status));
             let names: Names = status.servers.iter().filter(|it| needs_bmc(it)).map(|it| &it.name).collect();
             let depend = names.pick("depends on its BMC", "depend on their BMCs");
             sentences.extend((!names.is_empty()).then(|| format!("{names} {depend}.")));
@@ -73,41 +70,36 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
         let down: Names = on_planned.filter(waits).map(Placed::label).collect();
         sentences.extend((!down.is_empty()).then(|| format!("{down} {} down meanwhile.", down.is())));
     }
-    if has_code("instances_starting") {
+    if has_code(Code::InstancesStarting) {
         sentences.push("Not all instances run yet.".to_owned());
     }
-    let unusable = status.findings.iter().filter(|finding| finding.code == "bmc_unusable");
+    let unusable = status.findings.iter().filter(|finding| finding.code == Code::BmcUnusable);
     let unusable = Names::from_iter(unusable.flat_map(|finding| &finding.members).collect::<BTreeSet<_>>());
     if !unusable.is_empty() {
         sentences.push(format!("The {} of {unusable} cannot be used.", unusable.pick("BMC", "BMCs")));
     }
-    if has_code("bmc_maps_differ") {
-        sentences.push("The workers' BMC maps differ.".to_owned());
-    }
     for (codes, sentence) in [
-        (&["not_joined"][..], "Not every server has joined."),
+        (&[Code::BmcMapsDiffer][..], "The workers' BMC maps differ."),
+        (&[Code::NotJoined], "Not every server has joined."),
         (
-            &["lease_agent_silent", "outlived_bar", "peers_unheard", "roster_unusable"],
+            &[Code::LeaseAgentSilent, Code::OutlivedBar, Code::PeersUnheard, Code::RosterUnusable],
             "The network lease has a fault.",
         ),
-        (&["roster_changing"], "The roster is being changed."),
-        (&["roster_outdated"], "The network lease has to be enabled again."),
-        (&["no_shutdown_lock"], "A clean reboot would be switched off."),
-        (&["backup_failing"], "The daily backup fails."),
-        (&["certificate_ends"], "A certificate has to be renewed."),
+        (&[Code::RosterChanging], "The roster is being changed."),
+        (&[Code::RosterOutdated], "The network lease has to be enabled again."),
+        (&[Code::NoShutdownLock], "A clean reboot would be switched off."),
+        (&[Code::BackupFailing], "The daily backup fails."),
+        (&[Code::CertificateEnds], "A certificate has to be renewed."),
         (
-            &["configuration_unavailable", "host_behind", "host_edited", "agent_silent"],
+            &[Code::ConfigurationUnavailable, Code::HostBehind, Code::HostEdited, Code::AgentSilent],
             "The hosts' configurations may differ.",
         ),
+        (&[Code::TargetFailing], "Messages do not reach a target."),
     ] {
-        let is_meant = |finding: &Finding| finding.needs_person && codes.contains(&finding.code.as_str());
+        let is_meant = |finding: &Finding| finding.needs_person && codes.iter().any(|it| finding.code == *it);
         sentences.extend(status.findings.iter().any(is_meant).then(|| sentence.to_owned()));
     }
-    if has_code("target_failing") {
-        sentences.push("Messages do not reach a target.".to_owned());
-    }
-    let mut urgent =
-        status.findings.iter().filter(|finding| finding.needs_person && finding.level == Level::Down);
+    let mut urgent = status.findings.iter().filter(|finding| finding.is_urgent());
     // "Until you switch it on" asks for a person already.
     let is_said =
         !has_cut_off && !outcome.waiting.is_empty() && outcome.stuck.is_empty() && outcome.left_on.is_empty();
@@ -119,8 +111,16 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
     sentences.join(" ")
 }
 
+pub(crate) fn count_protected(status: &Status) -> String {
+    match (status.protected, status.servers.len()) {
+        (protected, 1) => format!("{protected} of 1 server is protected."),
+        (1, total) => format!("1 of {total} servers is protected."),
+        (protected, total) => format!("{protected} of {total} servers are protected."),
+    }
+}
+
 pub(crate) fn is_planned(status: &Status, server: &Server<'_>) -> bool {
-    status.findings_about(server.name.as_str()).any(|finding| finding.code == "planned_work")
+    status.findings_about(server.name.as_str()).any(|finding| finding.code == Code::PlannedWork)
 }
 
 /// Returns the members that do not run, outside planned work.
@@ -130,13 +130,13 @@ pub(crate) fn failed_servers<'a, 'b>(facts: &'a Facts<'b>, status: &Status) -> V
 
 /// Whether the network lease is on, and a restart of the server's instances still needs its BMC.
 fn needs_bmc(server: &ServerStatus) -> bool {
-    let has = |proof: ProofKind| server.protected_by.iter().any(|own| *own == proof);
+    let proofs = || server.protected_by.iter().filter_map(OpenEnum::known).map(ProofKind::rules);
+    let mut without_bmc = proofs().filter(|proof| !proof.includes_off_reading);
     let has_restarts =
         |lease: &NetworkLease| lease.unarmed.as_ref().is_none_or(|why| *why != Unarmed::NothingToRestart);
     server.network_lease.as_ref().is_some_and(has_restarts)
-        && has(ProofKind::PowerOff)
-        && !has(ProofKind::LeaseDead)
-        && !(has(ProofKind::CutOff) && server.past_valve.is_empty())
+        && proofs().any(|proof| proof.includes_off_reading)
+        && !without_bmc.any(|proof| proof.stops_everything || server.past_valve.is_empty())
 }
 
 /// What ends the absence of the servers `off`, as a clause.
@@ -146,17 +146,9 @@ fn comeback(off: &Names, has_cut_off: bool) -> String {
 
 /// Says what has happened to the failed servers. Those in the same state share a sentence.
 fn describe_servers(failed: &[&Server<'_>]) -> Vec<String> {
-    let mut groups: Vec<((&str, &str), Names)> = Vec::new();
     let mut failed = failed.to_vec();
     failed.sort_by_key(|server| server.condition.state);
-    for server in failed {
-        let predicate = predicate(server);
-        match groups.iter_mut().find(|(other, _)| *other == predicate) {
-            Some((_, names)) => names.0.push(server.name.to_string()),
-            None => groups.push((predicate, Names::from_iter([server.name]))),
-        }
-    }
-    groups
+    group(failed.iter().map(|server| (predicate(server), server.name)))
         .iter()
         .map(|((singular, plural), names)| format!("{names} {}.", names.pick(singular, plural)))
         .collect()

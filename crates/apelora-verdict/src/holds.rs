@@ -1,9 +1,9 @@
 //! The verdict of a site that has never had a cluster. It is about holds, and about no server.
 
-use apelora_api::{Brief, Finding, HoldSummary, Level, OpenEnum, Status};
+use apelora_api::{Brief, Finding, FindingCode as Code, HoldSummary, Level, OpenEnum, Status};
 use apelora_maintenance::entry_types::POWER_LOCK;
 
-use crate::findings::finding;
+use crate::findings::{call, finding};
 use crate::{Facts, LeaderView, notes, upkeep};
 
 /// Returns the verdict of a site without a cluster. Nothing that `facts` say about members counts.
@@ -12,9 +12,8 @@ pub fn verdict_on_holds(facts: &Facts<'_>, holds: HoldSummary) -> Status {
     let mut headline = headline(&holds);
     if matches!(facts.watch, LeaderView::Unknown(_)) {
         "This host cannot tell which nodes are held.".clone_into(&mut headline);
-        let sentence = "Its database has no majority, so no hold can be placed or released here. Ask a server on another \
-                        host, or connect this one to the others again.";
-        findings.push(finding("cannot_tell", Level::Unknown, sentence.to_owned()).needing_person().into());
+        let cause = "Its database has no majority, so no hold can be placed or released here.";
+        findings.push(call(Code::CannotTell, cause).into());
     }
     findings.extend(overdue(&holds));
     findings.extend(notes::about_settings(facts));
@@ -53,13 +52,10 @@ fn overdue(holds: &HoldSummary) -> Option<Finding> {
     let locks = holds.overdue.get(POWER_LOCK).copied().unwrap_or(0);
     let draft = match holds.overdue.values().sum() {
         0 => return None,
-        _ if locks > 0 => {
-            let sentence = format!("{} overdue. Ask whether the work has ended.", are(locks, "power lock"));
-            finding("lock_overdue", Level::AtRisk, sentence).needing_person()
-        }
-        all => finding("holds_overdue", Level::Protected, format!("{} overdue.", are(all, "hold"))),
+        _ if locks > 0 => call(Code::LockOverdue, &format!("{} overdue.", are(locks, "power lock"))),
+        all => finding(Code::HoldsOverdue, format!("{} overdue.", are(all, "hold"))),
     };
-    Some(draft.with_command("apelora node maintenance list --overdue".to_owned()).into())
+    Some(draft.with_command("apelora node maintenance list --overdue").into())
 }
 
 fn amount(number: u64, noun: &str) -> String {

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use apelora_api::{Finding, Level};
+use apelora_api::{Finding, FindingCode as Code, Level};
 use apelora_fencing::foreign_text::{quotable, shell_quote};
 use apelora_fencing::worker_report::WorkerReport;
 use apelora_sharing::{HostReport, REPORT_LIFETIME, Role, Shared};
 
 use crate::facts::{Facts, LeaderView, Server};
-use crate::findings::{Draft, finding};
+use crate::findings::{Draft, call, finding};
 use crate::text::Names;
 
 /// How long the hosts may take to use a new version, and to report that.
@@ -48,9 +48,7 @@ pub(crate) fn about_members(facts: &Facts<'_>) -> Vec<Finding> {
         );
         let command =
             format!("apelora host rename {} {}", shell_quote(unlisted.first()), shell_quote(all.first()));
-        findings.push(
-            finding("not_joined", Level::AtRisk, sentence).about(&all).needing_person().with_command(command),
-        );
+        findings.push(finding(Code::NotJoined, sentence).about(&all).needing_person().with_command(command));
     } else if is_expected && !all.is_empty() {
         let mut sentence = format!("{all} {} not joined Apelora.", all.pick("has", "have"));
         if !unlocked.is_empty() {
@@ -60,7 +58,7 @@ pub(crate) fn about_members(facts: &Facts<'_>) -> Vec<Finding> {
         if unlocked != all {
             sentence += " A worker on a host that has not joined misses changed passwords, and its server changed accounts.";
         }
-        let draft = finding("not_joined", Level::AtRisk, sentence).about(&all).needing_person();
+        let draft = finding(Code::NotJoined, sentence).about(&all).needing_person();
         findings.push(draft.with_command(add(&all)));
     } else if !unlocked.is_empty() && (facts.shared.is_some() || running().any(has_worker)) {
         let sentence = format!(
@@ -68,9 +66,8 @@ pub(crate) fn about_members(facts: &Facts<'_>) -> Vec<Finding> {
              access in shutdown.env. A server that has joined takes its own lock."
         );
         let command = if facts.shared.is_some() { add(&unlocked) } else { "apelora config share".to_owned() };
-        findings.push(
-            finding("no_shutdown_lock", Level::Protected, sentence).about(&unlocked).with_command(command),
-        );
+        let note = finding(Code::NoShutdownLock, sentence).at(Level::Protected);
+        findings.push(note.about(&unlocked).with_command(command));
     }
 
     let lacks_unit =
@@ -80,8 +77,8 @@ pub(crate) fn about_members(facts: &Facts<'_>) -> Vec<Finding> {
         let sentence = format!(
             "A clean reboot of {names} would be switched off, because apelora-shutdown.service is not active there."
         );
-        let draft = finding("no_shutdown_lock", Level::AtRisk, sentence).about(&names).needing_person();
-        findings.push(draft.with_command("systemctl enable --now apelora-shutdown".to_owned()));
+        let draft = finding(Code::NoShutdownLock, sentence).about(&names).needing_person();
+        findings.push(draft.with_command("systemctl enable --now apelora-shutdown"));
     }
     findings.into_iter().map(Finding::from).collect()
 }
@@ -95,18 +92,15 @@ pub(crate) fn about_configuration(facts: &Facts<'_>) -> Vec<Finding> {
     let number = shared.head.number;
     let is_behind = |report: &HostReport| report.version < number && shared.age > SPREADING_TIME;
     let living = || shared.head.hosts.keys().filter_map(|name| Some((name, shared.living(name)?)));
-    let call = |code, sentence, command: &str| {
-        finding(code, Level::AtRisk, sentence).needing_person().with_command(command.to_owned())
-    };
     let mut findings = Vec::new();
 
     let newest = shared.newest_supplied().filter(|newest| *newest < number && shared.age > SPREADING_TIME);
     findings.extend(newest.map(|newest| {
         let sentence = format!(
-            "No living host can supply version {number} of the configuration, so version {newest} is in use. Bring back a \
-             host that has it, or repeat the changes that the audit trail lists."
+            "No living host can supply version {number} of the configuration, so version {newest} is in use."
         );
-        call("configuration_unavailable", sentence, "apelora audit list --action configuration.changed")
+        call(Code::ConfigurationUnavailable, &sentence)
+            .with_command("apelora audit list --action configuration.changed")
     }));
     for (name, report) in living() {
         let problem = report.problem.as_deref().map(|text| quotable(text.trim_end_matches('.')));
@@ -123,15 +117,12 @@ pub(crate) fn about_configuration(facts: &Facts<'_>) -> Vec<Finding> {
             Some(problem) => format!("{name} cannot use the shared configuration: {problem}."),
             None => continue,
         };
-        findings.push(call("host_behind", sentence, "apelora host list"));
+        findings.push(finding(Code::HostBehind, sentence).needing_person().with_command("apelora host list"));
     }
     let edited: Names = living().filter(|(_, report)| report.is_edited).map(|(name, _)| name).collect();
     if !edited.is_empty() {
-        let sentence = format!(
-            "Shared files were edited on {edited}, and the other hosts do not have that. There, `apelora config apply` \
-             shares the edits, and `apelora config revert` undoes them."
-        );
-        findings.push(call("host_edited", sentence, "apelora config show"));
+        let sentence = format!("Shared files were edited on {edited}, and the other hosts do not have that.");
+        findings.push(call(Code::HostEdited, &sentence).with_command("apelora config show"));
     }
     findings.extend(silent(facts, shared));
     findings.into_iter().map(Finding::from).collect()
@@ -154,12 +145,9 @@ fn silent(facts: &Facts<'_>, shared: &Shared) -> Vec<Draft> {
     let (up, away): (Vec<_>, Vec<_>) = hosts.filter(is_silent).partition(|name| is_up(name));
     let (up, mut findings) = (Names::from_iter(up), Vec::new());
     if !up.is_empty() {
-        let sentence = format!(
-            "The agent on {up} does not report, so changed passwords and accounts may not arrive. Look at its service \
-             there, and at its TCP port."
-        );
-        let draft = finding("agent_silent", Level::AtRisk, sentence).needing_person();
-        findings.push(draft.with_command("apelora host list".to_owned()));
+        let sentence =
+            format!("The agent on {up} does not report, so changed passwords and accounts may not arrive.");
+        findings.push(call(Code::AgentSilent, &sentence).with_command("apelora host list"));
     }
     let is_behind = |name: &&String| {
         shared.reports.get(*name).is_none_or(|last| last.report.version < shared.head.number)
@@ -175,9 +163,7 @@ fn silent(facts: &Facts<'_>, shared: &Shared) -> Vec<Draft> {
         let sentence = format!(
             "{behind} {is} away, and {lacks} the newest configuration. A host catches up when it is back."
         );
-        findings.push(
-            finding("host_away", Level::Protected, sentence).with_command("apelora host list".to_owned()),
-        );
+        findings.push(finding(Code::HostAway, sentence).with_command("apelora host list"));
     }
     for name in gone {
         let (what, command) = match shared.head.hosts[name].role {
@@ -187,7 +173,7 @@ fn silent(facts: &Facts<'_>, shared: &Shared) -> Vec<Draft> {
             Role::Member => ("is a host of Apelora", format!("apelora host remove {}", shell_quote(name))),
         };
         let sentence = format!("{name} has left the cluster, and still {what}.");
-        findings.push(finding("host_left", Level::Protected, sentence).with_command(command));
+        findings.push(finding(Code::HostLeft, sentence).with_command(command));
     }
     findings
 }

@@ -2,8 +2,8 @@
 //!
 //! [`verdict()`] is a pure function. It does not judge power-offs or restarts itself: the leader publishes what
 //! its guards and its restart plan say about each member ([`apelora_fencing::forecast`]). This crate adds what
-//! the leader cannot know, such as who would lead next, and puts the result into words. `docs/status.md` lists
-//! the findings.
+//! the leader cannot know, such as who would lead next, and puts the result into words. Each finding has a row
+//! in the table of [`apelora_api::FindingCode`].
 
 mod bmc_maps;
 mod brief;
@@ -25,14 +25,12 @@ mod valves;
 mod ways;
 
 use apelora_api::{Activity, Brief, Instances, Level, OpenEnum, PlacedInstance, ServerStatus, Status};
-use apelora_fencing::ProofKind;
 
 pub use capacity::capacity;
 pub use facts::{CurrentPass, Facts, LeaderView, Server};
 pub use holds::verdict_on_holds;
 pub use upkeep::backup_age;
 
-use crate::findings::finding;
 use crate::instances::Placed;
 use crate::protection::{Cause, Protection};
 
@@ -58,18 +56,10 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
             findings.extend(notes::about_cluster(facts, leading, &placed));
             (Some(causes), None)
         }
-        Err(missing) => {
-            let call = if is_called || (missing.needs_person && missing.level == Level::Down) {
-                " You are needed."
-            } else {
-                ""
-            };
-            findings.push(
-                finding(missing.code, missing.level, missing.sentence)
-                    .needing_person_if(missing.needs_person)
-                    .into(),
-            );
-            (None, Some(format!("{}{call}", missing.headline)))
+        Err((headline, finding)) => {
+            let call = if is_called || finding.is_urgent() { " You are needed." } else { "" };
+            findings.push(*finding);
+            (None, Some(format!("{headline}{call}")))
         }
     };
     findings.extend(hosts::about_configuration(facts));
@@ -118,7 +108,7 @@ pub fn instances(facts: &Facts<'_>) -> Instances {
         // Another instance's lack of room does not keep this one from moving.
         let protection = causes.as_ref().and_then(|causes| causes.get(instance.member));
         let causes = protection.map(|protection| &protection.causes);
-        let is_barrable = protection.is_some_and(|it| it.proofs.contains(&ProofKind::CutOff));
+        let is_barrable = protection.is_some_and(Protection::is_barrable);
         let spares = |cause: &Cause| match cause {
             Cause::Stays(..) => true,
             // Nor does an instance that only the BMC could help.

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use apelora_api::{Activity, Finding, INSTANCES_AWAY, Level};
+use apelora_api::{Activity, Finding, FindingCode as Code};
 use apelora_fencing::Product;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::forecast::Gap;
@@ -46,22 +46,22 @@ pub(crate) fn about_cluster(
 
 pub(crate) fn about_settings(facts: &Facts<'_>) -> Option<Finding> {
     let sentences = quotable(&facts.doubtful_settings.join(" "));
-    (!sentences.is_empty()).then(|| finding("doubtful_setting", Level::Protected, sentences).into())
+    (!sentences.is_empty()).then(|| finding(Code::DoubtfulSetting, sentences).into())
 }
 
 pub(crate) fn about_messages(facts: &Facts<'_>, occasion: &str) -> Option<Finding> {
     if !facts.has_targets {
         let sentence = format!("Apelora sends no message when {occasion}, because it has no target.");
-        let note = finding("no_message_target", Level::Protected, sentence);
-        return Some(note.with_command("apelora notify add --help".to_owned()).into());
+        let note = finding(Code::NoMessageTarget, sentence);
+        return Some(note.with_command("apelora notify add --help").into());
     }
     (!facts.failing_targets.is_empty()).then(|| {
         let sentence = format!(
             "Messages do not arrive: {}.",
             quotable(facts.failing_targets.join("; ").trim_end_matches('.'))
         );
-        let draft = finding("target_failing", Level::AtRisk, sentence).needing_person();
-        draft.with_command("apelora notify list".to_owned()).into()
+        let draft = finding(Code::TargetFailing, sentence).needing_person();
+        draft.with_command("apelora notify list").into()
     })
 }
 
@@ -74,8 +74,8 @@ fn instances_away(server: &Server<'_>, product: Product) -> Option<Draft> {
         _ => (String::new(), Some(format!("apelora member move-back {}", shell_quote(member)))),
     };
     let sentence = format!("{member} is back, and {names} {} still on other servers.{remedy}", names.is());
-    let note = finding(INSTANCES_AWAY, Level::Protected, sentence).about(&Names::from_iter([member]));
-    Some(note.with_command(command))
+    let note = finding(Code::InstancesAway, sentence).about_member(member);
+    Some(note.with_any_command(command))
 }
 
 fn health(server: &Server<'_>) -> Option<Draft> {
@@ -90,11 +90,7 @@ fn health(server: &Server<'_>) -> Option<Draft> {
     let command = node.map(|node| {
         format!("apelora node maintenance add {} --type hardware_failure --reason \"The BMC reports the health {word}\"", shell_quote(node))
     });
-    Some(
-        finding("health", Level::Protected, sentence)
-            .about(&Names::from_iter([server.name]))
-            .with_command(command),
-    )
+    Some(finding(Code::Health, sentence).about_member(server.name).with_any_command(command))
 }
 
 /// Says what members do not tell about themselves, and which safeguard that costs.
@@ -102,7 +98,7 @@ fn gaps(facts: &Facts<'_>, product: Product) -> Vec<Draft> {
     let client = product.command();
     let describe = |gap: Gap| {
         if gap == Gap::Uptime && product == Product::OldLxd {
-            return Some(finding("uptime_unreadable", Level::Protected, OLD_LXD_LIMITS.to_owned()));
+            return Some(finding(Code::UptimeUnreadable, OLD_LXD_LIMITS.to_owned()));
         }
         let has_gap = |server: &&Server<'_>| {
             let forecast = server.status.and_then(|status| status.forecast.as_ref());
@@ -126,29 +122,22 @@ fn gaps(facts: &Facts<'_>, product: Product) -> Vec<Draft> {
                      time, and after a recovery you are asked whether instances run twice."
                 );
                 let command = format!("{client} cluster info {}", names.first());
-                return Some(
-                    finding("uptime_unreadable", Level::Protected, sentence)
-                        .about(&names)
-                        .with_command(command),
-                );
+                return Some(finding(Code::UptimeUnreadable, sentence).about(&names).with_command(command));
             }
             Gap::Memory => {
                 let sentence = format!(
                     "The free memory of {names} cannot be read, so restart plans assume that there is room, and a \
                      virtual machine may fail to start there."
                 );
-                let note = finding("memory_unreadable", Level::Protected, sentence).about(&names);
-                return Some(note.with_command(format!(
-                    "{client} info --resources --target {}",
-                    shell_quote(names.first())
-                )));
+                let command = format!("{client} info --resources --target {}", shell_quote(names.first()));
+                return Some(finding(Code::MemoryUnreadable, sentence).about(&names).with_command(command));
             }
         };
         let sentence = format!(
             "{cause}, so swapped entries in the BMC map would go unnoticed, and the wrong server would be switched off."
         );
-        let note = finding("uuid_unverified", Level::Protected, sentence).about(&names);
-        Some(note.with_command("apelora bmc check".to_owned()))
+        let note = finding(Code::UuidUnverified, sentence).about(&names);
+        Some(note.with_command("apelora bmc check"))
     };
     let all =
         [Gap::UuidMissing, Gap::UuidRefused, Gap::UuidCloned, Gap::UuidUnreadable, Gap::Uptime, Gap::Memory];
@@ -167,7 +156,7 @@ fn unknown_map_entry(server: &Server<'_>, facts: &Facts<'_>) -> Draft {
     let advice =
         similar.map_or(remedy.to_owned(), |member| format!("The cluster spells it {}.", member.name));
     let sentence = format!("The BMC map names {name}, which is not a member of the cluster. {advice}");
-    finding("not_a_member", Level::Protected, sentence).with_command("apelora bmc check".to_owned())
+    finding(Code::NotAMember, sentence).with_command("apelora bmc check")
 }
 
 /// Says what is assumed about a database server that is known only by an address of no member.
@@ -180,14 +169,14 @@ fn unknown_database(leading: &CurrentPass<'_>) -> Option<Draft> {
             "Apelora's database is at {address}, which is taken to be outside the cluster. If a member or an instance \
              has that address, name it in APELORA_DATABASE_RUNS_ON. Only if none has, set APELORA_DATABASE_RUNS_ON=none."
         );
-        finding("database_host_unknown", Level::Protected, sentence)
+        finding(Code::DatabaseHostUnknown, sentence)
     })
 }
 
 fn storage_leases(leading: &CurrentPass<'_>) -> Option<Draft> {
     (!leading.lease_problems.is_empty()).then(|| {
-        let note = finding("storage_leases", Level::Protected, leading.lease_problems.join(" "));
-        note.with_command("apelora lease check".to_owned())
+        let note = finding(Code::StorageLeases, leading.lease_problems.join(" "));
+        note.with_command("apelora lease check")
     })
 }
 
@@ -198,7 +187,7 @@ fn former_node(server: &Server<'_>) -> Option<Draft> {
          still count, but it gets no fault entry. If it is this server, add \"node\": \"{node}\" to the entry of {name} in \
          the BMC map."
     );
-    let note = finding("former_node", Level::Protected, sentence).about(&Names::from_iter([name]));
+    let note = finding(Code::FormerNode, sentence).about_member(name);
     Some(note.with_command(format!("apelora member show {}", shell_quote(name))))
 }
 
@@ -213,7 +202,7 @@ fn unbound(facts: &Facts<'_>) -> Option<Draft> {
             names.pick("its", "their")
         );
         let command = format!("apelora member show {}", shell_quote(names.first()));
-        finding("no_node", Level::Protected, sentence).about(&names).with_command(command)
+        finding(Code::NoNode, sentence).about(&names).with_command(command)
     })
 }
 
@@ -228,7 +217,7 @@ fn immovable(facts: &Facts<'_>, placed: &[Placed<'_>]) -> Option<Draft> {
     (!names.is_empty()).then(|| {
         let (is, its) = (names.is(), names.pick("its", "their"));
         let sentence = format!("{names} cannot move, and {is} down whenever {its} server is.");
-        finding("immovable", Level::Protected, sentence).with_command("apelora instance list".to_owned())
+        finding(Code::Immovable, sentence).with_command("apelora instance list")
     })
 }
 
@@ -243,6 +232,6 @@ fn left_stopped(placed: &[Placed<'_>], activity: Activity) -> Option<Draft> {
         };
         let its = names.pick("its", "their");
         let sentence = format!("{names} {fate}, because {its} settings forbid an automatic start.");
-        finding("left_stopped", Level::Protected, sentence).with_command("apelora instance list".to_owned())
+        finding(Code::LeftStopped, sentence).with_command("apelora instance list")
     })
 }

@@ -1,23 +1,25 @@
 //! Answers whether the cluster would survive the loss of each member, and says what to do if not.
 
 use std::collections::BTreeMap;
+use std::iter::repeat;
 
-use apelora_api::{Finding, Level, OpenEnum, Unarmed, ValveGap};
+use apelora_api::{Finding, FindingCode as Code, FindingKind, OpenEnum, Unarmed, ValveGap};
 use apelora_fencing::condition::{MemberState, persistent_reason_text};
 use apelora_fencing::forecast::Doubt;
 use apelora_fencing::foreign_text::shell_quote;
+use apelora_fencing::proof_kind::NetworkLeaseRule;
 use apelora_fencing::reason::ReasonKind;
 use apelora_fencing::restart_plan::StayReason;
 use apelora_fencing::status::MapCondition;
 use apelora_fencing::{MemberName, ProofKind, ReasonCode};
 use apelora_lease::roster::peers_for_proof;
 
-use crate::bmc_maps::{ALIGN, ALIGN_COMMAND};
+use crate::bmc_maps::ALIGN_COMMAND;
 use crate::facts::{CurrentPass, Facts, Server};
-use crate::findings::finding;
+use crate::findings::{Draft, finding};
 use crate::instances::Placed;
 use crate::succession::{self, LocatedWorker, Way};
-use crate::text::Names;
+use crate::text::{Names, group};
 use crate::{hosts, valves, ways};
 
 const JUST_BACK: &str = "A server has only just come back, so that may pass.";
@@ -54,8 +56,8 @@ pub(crate) enum Cause {
     SuccessorLacksCertificate(String),
     /// The named instances would find no target.
     Stays(StayReason, Names),
-    /// Its network lease is not armed. The clause is the leader's, and has the remedy after a semicolon.
-    Unarmed { why: Unarmed, clause: String, has_bmc: bool },
+    /// Its network lease is not armed. The clauses are the leader's.
+    Unarmed { why: Unarmed, cause: String, remedy: Option<String>, has_bmc: bool },
     /// It is armed, but was barred or switched off too recently.
     BarPaused,
     /// A closed valve may not stop the named instances. A gap that this version does not know is `None`.
@@ -73,6 +75,13 @@ pub(crate) struct Protection {
     pub(crate) proofs: Vec<ProofKind>,
     /// Why its BMC or its network lease would fail, although that is not why it is unprotected.
     pub(crate) spare: Vec<Cause>,
+}
+
+impl Protection {
+    /// Whether one of its proofs is a bar.
+    pub(crate) fn is_barrable(&self) -> bool {
+        self.proofs.iter().any(|proof| proof.rules().network_lease == NetworkLeaseRule::IsBar)
+    }
 }
 
 impl From<Cause> for Protection {
@@ -156,20 +165,6 @@ fn of_running_server(
     ways::weigh(by_bmc, (forecast, lease), successor(Way::Agents(witnesses)), own)
 }
 
-/// Groups the members by the causes that `select` picks.
-fn group<'a>(causes: &'a Causes<'_>, select: fn(&Protection) -> &[Cause]) -> Vec<(&'a Cause, Names)> {
-    let mut groups: Vec<(&Cause, Names)> = Vec::new();
-    for (member, cause) in
-        causes.iter().flat_map(|(member, all)| select(all).iter().map(move |cause| (member, cause)))
-    {
-        match groups.iter_mut().find(|(other, _)| *other == cause) {
-            Some((_, members)) => members.0.push(member.to_string()),
-            None => groups.push((cause, Names::from_iter([member]))),
-        }
-    }
-    groups
-}
-
 /// Returns one finding for each cause, with all the members that have it.
 pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, causes: &Causes<'_>) -> Vec<Finding> {
     let away: Names = facts.members().filter(|server| !server.runs()).map(|server| server.name).collect();
@@ -194,13 +189,14 @@ pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, causes: &Ca
         all_share,
         awaited,
     };
-    let (groups, spare) = (group(causes, |it| &it.causes), group(causes, |it| &it.spare));
+    let groups = group(causes.iter().flat_map(|(name, it)| it.causes.iter().zip(repeat(name))));
+    let spare = group(causes.iter().flat_map(|(name, it)| it.spare.iter().zip(repeat(name))));
     let mut findings: Vec<_> =
         groups.iter().filter_map(|(cause, members)| cause.finding(members, &context)).collect();
     findings.extend(spare.iter().filter_map(|(cause, members)| cause.note(members, &context)));
     if causes.is_empty() {
         let sentence = "The worker has not listed any member yet.".to_owned();
-        findings.push(finding("not_listed_yet", Level::AtRisk, sentence).into());
+        findings.push(finding(Code::NotListedYet, sentence).into());
     }
     findings
 }
@@ -242,7 +238,7 @@ impl Cause {
     /// The cause in a few words, with the member as "it".
     pub(crate) fn summary(&self) -> String {
         let text = match self {
-            Self::Away(text) => text,
+            Self::Away(text) => *text,
             Self::OtherVersion => "the leading worker has another version",
             Self::LeaderChanges => "the workers are choosing a leader",
             Self::Refused(ReasonCode::NotMinority) => "its failure would leave no majority",
@@ -290,10 +286,8 @@ impl Cause {
                 return format!("a closed valve may not stop {instances}");
             }
             Self::Stays(_, instances) => return format!("no other server can take {instances}"),
-            Self::Unarmed { clause, has_bmc, .. } => {
-                let cause = clause.split_once("; ").map_or(clause.as_str(), |(cause, _)| cause);
-                return if *has_bmc { cause.to_owned() } else { format!("it has no BMC, and {cause}") };
-            }
+            Self::Unarmed { cause, has_bmc: true, .. } => cause,
+            Self::Unarmed { cause, .. } => return format!("it has no BMC, and {cause}"),
             Self::BarPaused => "a bar or a power-off of it was tried a moment ago",
             Self::SuccessorLacksAgents(worker) => {
                 return format!("worker {worker} could lead, and too few lease agents answer it");
@@ -302,25 +296,35 @@ impl Cause {
         text.to_owned()
     }
 
-    fn code(&self) -> &'static str {
-        match self {
-            Self::Away(_) => "away",
-            Self::OtherVersion => "other_version",
-            Self::LeaderChanges => "leader_changes",
-            Self::Refused(reason) => reason.as_str(),
-            Self::Doubt(doubt) => doubt.into(),
-            Self::DryRun | Self::NotEnabled => ReasonCode::DryRun.as_str(),
-            Self::OnlyWorker => "only_worker",
-            Self::Database => "only_database",
-            Self::SuccessorLacksBmc(_) => "successor_lacks_bmc",
-            Self::SuccessorLacksCluster(_) | Self::SuccessorLacksCertificate(_) => "successor_lacks_cluster",
-            Self::Stays(StayReason::NoRoom, _) => "no_room",
-            Self::Stays(..) => "no_restart_target",
-            Self::Unarmed { why: Unarmed::Arming | Unarmed::NotAsked, .. } => "arming",
-            Self::Unarmed { .. } | Self::BarPaused => "not_armed",
-            Self::PastValve(..) => "bypasses_valve",
-            Self::SuccessorLacksAgents(_) => "successor_lacks_agents",
-        }
+    /// Returns `None` if another finding reports the cause.
+    fn kind(&self) -> Option<FindingKind> {
+        let code = match self {
+            Self::Away(_) => return None,
+            Self::OtherVersion => Code::OtherVersion,
+            Self::LeaderChanges => Code::LeaderChanges,
+            Self::Refused(reason) => return Some(FindingKind::refusal(*reason)),
+            Self::Doubt(Doubt::NotCheckedYet) => Code::NotCheckedYet,
+            Self::Doubt(Doubt::UuidNotReadYet) => Code::UuidNotReadYet,
+            Self::Doubt(Doubt::CheckOverdue) => Code::CheckOverdue,
+            Self::Doubt(Doubt::NotListedYet) => Code::NotListedYet,
+            Self::Doubt(Doubt::InventoryStale) => Code::InventoryStale,
+            Self::Doubt(Doubt::OtherFailure) => Code::OtherFailure,
+            Self::Doubt(Doubt::MayBeSwapped) => Code::MayBeSwapped,
+            Self::DryRun | Self::NotEnabled => return Some(FindingKind::refusal(ReasonCode::DryRun)),
+            Self::OnlyWorker => Code::OnlyWorker,
+            Self::Database => Code::OnlyDatabase,
+            Self::SuccessorLacksBmc(_) => Code::SuccessorLacksBmc,
+            Self::SuccessorLacksCluster(_) | Self::SuccessorLacksCertificate(_) => {
+                Code::SuccessorLacksCluster
+            }
+            Self::Stays(StayReason::NoRoom, _) => Code::NoRoom,
+            Self::Stays(..) => Code::NoRestartTarget,
+            Self::Unarmed { why: Unarmed::Arming | Unarmed::NotAsked, .. } => Code::Arming,
+            Self::Unarmed { .. } | Self::BarPaused => Code::NotArmed,
+            Self::PastValve(..) => Code::BypassesValve,
+            Self::SuccessorLacksAgents(_) => Code::SuccessorLacksAgents,
+        };
+        Some(code.kind())
     }
 
     fn finding(&self, members: &Names, context: &RemedyContext<'_>) -> Option<Finding> {
@@ -330,9 +334,8 @@ impl Cause {
         };
         let (is, because) = (members.is(), members.pick(":", ". For each,"));
         let sentence = format!("{members} {is} not protected{because} {}. {text}", self.summary());
-        let level = if *self == Self::OtherVersion { Level::Unknown } else { Level::AtRisk };
-        let draft = finding(self.code(), level, sentence).about(members);
-        Some(draft.needing_person_if(needs_person).with_command(command).into())
+        let draft = Draft::new(self.kind()?, sentence).about(members);
+        Some(draft.needing_person_if(needs_person).with_any_command(command).into())
     }
 
     /// Says that one of the two ways to a proof would fail, if that lasts until a person acts.
@@ -340,30 +343,30 @@ impl Cause {
     /// A BMC that fails calls a person, as it does without the lease: any release leaves the member with nothing.
     fn note(&self, members: &Names, context: &RemedyContext<'_>) -> Option<Finding> {
         let Remedy::Person(text, command) = self.remedy(members.first(), context)? else { return None };
-        let (code, way, level) = match self {
-            Self::Refused(_) | Self::Doubt(_) | Self::SuccessorLacksBmc(_) => {
-                ("bmc_unusable", "a BMC", Level::AtRisk)
-            }
-            _ => ("needs_bmc", "the network lease", Level::Protected),
+        let (code, way) = match self {
+            Self::Refused(_) | Self::Doubt(_) | Self::SuccessorLacksBmc(_) => (Code::BmcUnusable, "a BMC"),
+            _ => (Code::NeedsBmc, "the network lease"),
         };
         let (is, because) = (members.is(), members.pick(":", ". For each,"));
         let fully = if matches!(self, Self::PastValve(..)) { " fully" } else { "" };
         let sentence =
             format!("{members} {is} not{fully} protected by {way}{because} {}. {text}", self.summary());
-        let draft = finding(code, level, sentence).about(members).needing_person_if(level == Level::AtRisk);
-        Some(draft.with_command(command).into())
+        let draft = finding(code, sentence).about(members).needing_person_if(code == Code::BmcUnusable);
+        Some(draft.with_any_command(command).into())
     }
 
     /// `member` is one of the members that have this cause. Returns `None` if another finding has the remedy.
     fn remedy(&self, member: &str, context: &RemedyContext<'_>) -> Option<Remedy> {
         let passes = || Remedy::None("That passes by itself.".to_owned());
         let person = |text: &str, command: Option<String>| Remedy::Person(text.to_owned(), command);
+        let show = || Some(format!("apelora member show {}", shell_quote(member)));
+        let (usual, or_stay) = (self.kind()?.remedy, Code::NoRestartTarget.kind().remedy);
         Some(match self {
             Self::Away(_) => return None,
-            Self::OtherVersion => {
-                person("Run the same version of server and worker.", Some("apelora version".into()))
+            Self::OtherVersion => person(usual, Some("apelora version".into())),
+            Self::Unarmed { why, remedy, has_bmc, .. } => {
+                unarmed_remedy(*why, remedy.as_deref(), *has_bmc, context)
             }
-            Self::Unarmed { why, clause, has_bmc } => unarmed_remedy(*why, clause, *has_bmc, context),
             Self::PastValve(Some(ValveGap::Unread), _) | Self::BarPaused => passes(),
             Self::PastValve(gap, instances) => {
                 let each = instances.pick("It", "Each");
@@ -371,13 +374,10 @@ impl Cause {
                     Some(ValveGap::Storage) => ("has a volume that is not on Ceph", "move that to Ceph"),
                     _ => ("has a device that can send past the valve", "replace that device"),
                 };
-                Remedy::Person(
-                    format!(
-                        "{each} {cause}, and restarts only after a power-off. Give the server a BMC that works, or \
-                         {advice}. If an instance need not move, set its cluster.evacuate to stop."
-                    ),
-                    Some(format!("apelora member show {}", shell_quote(member))),
-                )
+                let text = format!(
+                    "{each} {cause}, and restarts only after a power-off. Give the server a BMC that works, or {advice}. {or_stay}"
+                );
+                Remedy::Person(text, show())
             }
             Self::SuccessorLacksAgents(_) if context.is_unsettled() => Remedy::None(WHEN_BACK.to_owned()),
             Self::SuccessorLacksAgents(worker) => Remedy::Person(
@@ -390,20 +390,17 @@ impl Cause {
             | Self::Doubt(Doubt::NotCheckedYet | Doubt::NotListedYet | Doubt::UuidNotReadYet) => passes(),
             Self::Doubt(Doubt::OtherFailure) => Remedy::None("A second failure now may need you.".to_owned()),
             Self::Refused(reason) => refusal_remedy(*reason, member, context).unwrap_or_else(passes),
-            Self::Doubt(Doubt::CheckOverdue) => person(
-                "Look at the worker's log, and try the BMC on its host.",
-                Some(format!("apelora bmc check {}", shell_quote(member))),
-            ),
-            Self::Doubt(Doubt::InventoryStale) => person(
-                &format!(
-                    "Look at {} and at the worker's log, which says what cannot be read.",
-                    context.leading.product.name()
-                ),
-                Some(format!("apelora member show {}", shell_quote(member))),
-            ),
+            Self::Doubt(Doubt::CheckOverdue) => {
+                person(usual, Some(format!("apelora bmc check {}", shell_quote(member))))
+            }
+            Self::Doubt(Doubt::InventoryStale) => {
+                let product = context.leading.product.name();
+                let text =
+                    format!("Look at {product} and at the worker's log, which says what cannot be read.");
+                Remedy::Person(text, show())
+            }
             Self::Doubt(Doubt::MayBeSwapped) => person(
-                "Neither server reports a hardware UUID of its own. Bring the other server back, or remove it from \
-                 the BMC map if it has left the cluster.",
+                &format!("Neither server reports a hardware UUID of its own. {usual}"),
                 Some("apelora bmc check".into()),
             ),
             Self::NotEnabled if !context.awaited.is_empty() => Remedy::None(
@@ -450,44 +447,25 @@ impl Cause {
                 None,
             ),
             Self::SuccessorLacksCertificate(_) => person(ReasonCode::ClusterCertificate.remedy(), None),
-            Self::OnlyWorker => Remedy::Person(
-                format!(
-                    "A failure of {member} would end the leading worker too. Run a second worker on another host, with \
-                     a database that both reach, or move Apelora to a host outside the cluster. A worker of an \
-                     older version does not count."
-                ),
-                None,
-            ),
-            Self::Database => person(
-                "If the database is replicated, too few of its hosts are connected: `apelora-galera status` names \
-                 those to join or repair. Otherwise, replicate it with `apelora setup`, or move it to a host outside \
-                 the cluster. Only if it runs elsewhere, or another tool fails it over, set \
-                 APELORA_DATABASE_RUNS_ON=none.",
-                None,
-            ),
+            Self::OnlyWorker => {
+                person(&format!("A failure of {member} would end the leading worker too. {usual}"), None)
+            }
+            Self::Database => person(usual, None),
             Self::SuccessorLacksBmc(worker) => Remedy::Person(
-                format!("Give {worker} the same BMC map and passwords as the leading worker. {ALIGN}"),
+                format!("Give {worker} the same BMC map and passwords as the leading worker. {usual}"),
                 Some(ALIGN_COMMAND.to_owned()),
             ),
-            Self::Stays(reason, _) => {
-                let advice = match reason {
-                    StayReason::NoRoom => "Free memory on the other servers, or add some.",
-                    other => other.sentence(),
-                };
-                let text =
-                    format!("{advice} If an instance need not move, set its cluster.evacuate to stop.");
-                Remedy::Person(text, Some(format!("apelora member show {}", shell_quote(member))))
-            }
+            Self::Stays(StayReason::NoRoom, _) => Remedy::Person(format!("{usual} {or_stay}"), show()),
+            Self::Stays(reason, _) => Remedy::Person(format!("{} {or_stay}", reason.sentence()), show()),
         })
     }
 }
 
-fn unarmed_remedy(why: Unarmed, clause: &str, has_bmc: bool, context: &RemedyContext<'_>) -> Remedy {
-    let advice = clause.split_once("; ").map(|(_, advice)| {
+fn unarmed_remedy(why: Unarmed, remedy: Option<&str>, has_bmc: bool, context: &RemedyContext<'_>) -> Remedy {
+    let advice = remedy.map_or("Correct that.".to_owned(), |advice| {
         let (first, rest) = advice.split_at(advice.ceil_char_boundary(1));
         format!("{}{}.", first.to_uppercase(), rest.trim_end_matches('.'))
     });
-    let advice = advice.unwrap_or_else(|| "Correct that.".to_owned());
     let text = if has_bmc { advice } else { format!("{advice} {OR_BMC}") };
     match why {
         Unarmed::Arming | Unarmed::NotAsked | Unarmed::Barred | Unarmed::DryRun | Unarmed::PowerLocked => {

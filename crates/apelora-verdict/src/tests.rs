@@ -1,19 +1,18 @@
 //! Tests the verdict on small, written-out clusters. The simulation of `apelora-leader` tests its promises.
 
-mod documented_codes;
 mod first_glance;
 mod hosts;
 mod lxd;
 mod network_lease;
 mod upkeep;
 
-use apelora_fencing::Product;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::forecast::Forecast;
 use apelora_fencing::status::{InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus};
 use apelora_fencing::stored_rows::DoubleRun;
 use apelora_fencing::worker_report::{Host, WorkerReport};
+use apelora_fencing::{Product, ProofKind};
 
 use super::*;
 
@@ -628,4 +627,15 @@ fn a_standby_that_cannot_verify_the_certificate_is_no_successor() {
     assert_eq!(cluster.findings(), ["successor_lacks_cluster s1", "no_shutdown_lock s3,s4"]);
     let status = cluster.verdict();
     assert!(status.needs_person && status.findings[0].sentence.contains("new certificate"), "{status:?}");
+}
+
+#[test]
+fn every_row_of_the_table_is_raised() {
+    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src")).unwrap();
+    let source: String =
+        files.filter_map(|file| std::fs::read_to_string(file.unwrap().path()).ok()).collect();
+    for code in apelora_api::FindingCode::ALL {
+        let is_state = MemberState::ALL.iter().any(|state| state.as_str() == code.kind().code);
+        assert!(is_state || source.contains(&format!("Code::{code:?}")), "{code:?}");
+    }
 }

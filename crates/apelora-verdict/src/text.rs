@@ -30,6 +30,18 @@ impl Names {
     }
 }
 
+/// Groups names by their keys, in the order in which those first occur.
+pub(crate) fn group<K: PartialEq>(pairs: impl Iterator<Item = (K, impl ToString)>) -> Vec<(K, Names)> {
+    let mut groups: Vec<(K, Names)> = Vec::new();
+    for (key, name) in pairs {
+        match groups.iter_mut().find(|(other, _)| *other == key) {
+            Some((_, names)) => names.0.push(name.to_string()),
+            None => groups.push((key, Names::from_iter([name]))),
+        }
+    }
+    groups
+}
+
 impl<T: ToString> FromIterator<T> for Names {
     fn from_iter<I: IntoIterator<Item = T>>(names: I) -> Self {
         Self(names.into_iter().map(|name| name.to_string()).collect())

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use apelora_api::{Finding, Level};
+use apelora_api::{Finding, FindingCode as Code, Level};
 use apelora_fencing::foreign_text::quotable;
 use apelora_fencing::time::format_duration;
 use apelora_fencing::upkeep::{Certificate, Purpose, Upkeep};
@@ -49,14 +49,15 @@ fn backups(facts: &Facts<'_>) -> Option<Draft> {
     let failing = facts.workers.iter().filter(|worker| fails(&worker.upkeep)).map(|worker| &worker.host.name);
     let failing = Names::from_iter(BTreeSet::from_iter(failing));
     if failing.is_empty() {
-        return last.map(|sentence| finding("last_backup", Level::Protected, sentence));
+        return last.map(|sentence| finding(Code::LastBackup, sentence));
     }
     let sentence = format!(
-        "The daily backup has failed or not run on {failing}. Run it there to see the cause. {}",
+        "The daily backup has failed or not run on {failing}. {} {}",
+        Code::BackupFailing.kind().remedy,
         last.as_deref().unwrap_or("No good backup is known.")
     );
-    let draft = finding("backup_failing", Level::AtRisk, sentence).needing_person();
-    Some(draft.with_command("apelora-galera backup".to_owned()))
+    let draft = finding(Code::BackupFailing, sentence).needing_person();
+    Some(draft.with_command("apelora-galera backup"))
 }
 
 fn certificates(facts: &Facts<'_>) -> Vec<Draft> {
@@ -108,5 +109,5 @@ fn ending(certificate: &Certificate, hosts: &Names, now: i64) -> Draft {
     // Servers that disagreed about the level would announce each other's verdict as news.
     let is_risk = left <= lifetime / 4 && !hosts.is_empty();
     let level = if is_risk { Level::AtRisk } else { Level::Protected };
-    finding("certificate_ends", level, sentence).needing_person_if(is_risk)
+    finding(Code::CertificateEnds, sentence).at(level).needing_person_if(is_risk)
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use apelora_api::{Activity, Finding, INCUS_WAITS, Level, OpenEnum, Unarmed, VALVE_CLOSED, Valve};
+use apelora_api::{Activity, Finding, FindingCode as Code, Level, NetworkLease, OpenEnum, Unarmed, Valve};
 use apelora_fencing::foreign_text::quotable;
 
 use crate::facts::{CurrentPass, Facts, Server};
-use crate::findings::{Draft, finding};
+use crate::findings::{Draft, call, finding};
 use crate::instances::{Placed, has_activity, is_restarting};
 use crate::text::Names;
 
@@ -22,32 +22,18 @@ pub(crate) fn closed(facts: &Facts<'_>, placed: &[Placed<'_>]) -> Vec<Finding> {
         facts.members().filter(is_meant).map(|server| server.name).collect()
     };
     let (closed, waiting) = (with(Valve::Closed), with(Valve::HoldsIncus));
-    let remedy = "Start the other members' agents, and let them reach each other at their UDP port. If that \
-                  cannot be done, `apelora network-lease open-valve` overrides this. Follow its warning, which is about \
-                  every member.";
-    let sentences = [
-        (
-            VALVE_CLOSED,
-            format!(
-                "{closed} {} no network lease, so {} instances run and are cut off. {remedy}",
-                closed.pick("has", "have"),
-                closed.pick("its", "their")
-            ),
-            &closed,
-        ),
-        (
-            INCUS_WAITS,
-            format!(
-                "Incus does not start on {waiting}, because too few members answer the agent there. {remedy}"
-            ),
-            &waiting,
-        ),
-    ];
-    let calls = sentences.into_iter().filter(|(.., names)| !names.is_empty());
-    let calls =
-        calls.map(|(code, text, names)| finding(code, Level::Down, text).about(names).needing_person());
+    let (has, its) = (closed.pick("has", "have"), closed.pick("its", "their"));
+    let cut_off = format!("{closed} {has} no network lease, so {its} instances run and are cut off.");
+    let waits = format!("Incus does not start on {waiting}, because too few members answer the agent there.");
+    let calls = call_to(&closed, Code::ValveClosed, &cut_off).into_iter();
+    let calls = calls.chain(call_to(&waiting, Code::IncusWaits, &waits));
     let barred = facts.members().filter_map(|server| barred(server, placed));
-    calls.chain(barred).map(|draft| draft.with_command(SHOW.to_owned()).into()).collect()
+    calls.chain(barred).map(|draft| draft.with_command(SHOW).into()).collect()
+}
+
+/// Calls a person to `members`, if there are any.
+fn call_to(members: &Names, code: Code, cause: &str) -> Option<Draft> {
+    (!members.is_empty()).then(|| call(code, cause).about(members))
 }
 
 /// Says when a barred server reboots. A person is needed if instances wait for a reboot that is postponed.
@@ -64,23 +50,15 @@ fn barred(server: &Server<'_>, placed: &[Placed<'_>]) -> Option<Draft> {
     let needs_person = lease.is_reboot_postponed && !down.is_empty();
     let mut sentence = format!("{}: {}.", server.name, lease.clause);
     if needs_person {
-        sentence += &format!(
-            " {down} {} down meanwhile. End the lock or the dry run, or run `reboot -f -n` there.",
-            down.is()
-        );
+        sentence += &format!(" {down} {} down meanwhile. {}", down.is(), Code::Barred.kind().remedy);
     }
     let level = if server.runs() || needs_person { Level::Down } else { Level::AtRisk };
-    Some(
-        finding("barred", level, sentence)
-            .about(&Names::from_iter([server.name]))
-            .needing_person_if(needs_person),
-    )
+    Some(finding(Code::Barred, sentence).at(level).about_member(server.name).needing_person_if(needs_person))
 }
 
 /// Warns of the faults that close all valves when they spread.
 pub(crate) fn warnings(facts: &Facts<'_>, leading: &CurrentPass<'_>) -> Vec<Finding> {
-    let roster =
-        leading.roster_problem.map(|problem| finding("roster_unusable", Level::AtRisk, problem.to_owned()));
+    let roster = leading.roster_problem.map(|problem| finding(Code::RosterUnusable, problem.to_owned()));
     let drafts = [
         roster,
         outlived_bars(facts),
@@ -89,11 +67,7 @@ pub(crate) fn warnings(facts: &Facts<'_>, leading: &CurrentPass<'_>) -> Vec<Find
         roster_change(facts),
         outdated_roster(facts),
     ];
-    drafts
-        .into_iter()
-        .flatten()
-        .map(|draft| draft.needing_person().with_command(SHOW.to_owned()).into())
-        .collect()
+    drafts.into_iter().flatten().map(|draft| draft.needing_person().with_command(SHOW).into()).collect()
 }
 
 /// Warns if the lease uses only one network, because its failure would close all valves.
@@ -101,9 +75,7 @@ pub(crate) fn single_network(facts: &Facts<'_>) -> Option<Draft> {
     let sentence = "The network lease uses only the cluster's network. If that fails, all valves close, which stops the \
                     traffic on every other network too. `apelora network-lease enable` offers those that the members share.";
     let mut leases = facts.members().filter_map(|server| server.network_lease.as_ref());
-    leases
-        .any(|lease| lease.has_one_network)
-        .then(|| finding("single_network", Level::Protected, sentence.to_owned()))
+    leases.any(|lease| lease.has_one_network).then(|| finding(Code::SingleNetwork, sentence.to_owned()))
 }
 
 /// The members that run without a lock, and are not armed for this reason.
@@ -114,26 +86,22 @@ pub(crate) fn unarmed(facts: &Facts<'_>, why: Unarmed) -> Names {
 
 fn outlived_bars(facts: &Facts<'_>) -> Option<Draft> {
     let names = unarmed(facts, Unarmed::OutlivedBar);
-    (!names.is_empty()).then(|| {
-        let sentence = format!(
-            "{names} {} without a valve, although the other members have barred {}, as after `open-valve`. Such a server \
-             may close its valve and reboot as soon as its agent hears them. Move its instances away, and reboot it.",
-            names.pick("runs", "run"),
-            names.pick("it", "them")
-        );
-        finding("outlived_bar", Level::AtRisk, sentence).about(&names)
-    })
+    let cause = format!(
+        "{names} {} without a valve, although the other members have barred {}, as after `open-valve`. Such a server \
+         may close its valve and reboot as soon as its agent hears them.",
+        names.pick("runs", "run"),
+        names.pick("it", "them")
+    );
+    call_to(&names, Code::OutlivedBar, &cause)
 }
 
 fn silent_agents(facts: &Facts<'_>) -> Option<Draft> {
     let names = unarmed(facts, Unarmed::AgentSilent);
-    (!names.is_empty()).then(|| {
-        let sentence = format!(
-            "The lease agent does not answer the worker on {names}. If such a member is armed and hears no peer, its valve \
-             closes within 40 s. See `systemctl status apelora-lease` there, and open the agents' UDP port."
-        );
-        finding("lease_agent_silent", Level::AtRisk, sentence).about(&names)
-    })
+    let cause = format!(
+        "The lease agent does not answer the worker on {names}. If such a member is armed and hears no peer, its valve \
+         closes within 40 s."
+    );
+    call_to(&names, Code::LeaseAgentSilent, &cause)
 }
 
 /// Names the agents that answer the worker, but not each other.
@@ -157,23 +125,18 @@ fn unheard_peers(facts: &Facts<'_>) -> Option<Draft> {
     (!shown.is_empty()).then(|| {
         let more = if more.is_empty() { String::new() } else { format!("; and {} more", more.len()) };
         let sentence = format!(
-            "The lease agents do not all hear each other: {}{more}. A member that hears too few is cut off. Open the \
-             agents' UDP port between all members.",
+            "The lease agents do not all hear each other: {}{more}. A member that hears too few is cut off.",
             quotable(&shown.join("; "))
         );
-        finding("peers_unheard", Level::AtRisk, sentence).about(&Names::from_iter(members))
+        call(Code::PeersUnheard, &sentence).about(&Names::from_iter(members))
     })
 }
 
 fn roster_change(facts: &Facts<'_>) -> Option<Draft> {
     let names = unarmed(facts, Unarmed::RosterChanging);
-    (!names.is_empty()).then(|| {
-        let sentence = format!(
-            "The roster of the network lease is being changed, so the lease does not protect {names}. If that was \
-             interrupted, run `apelora network-lease enable` or `apelora network-lease disable` again."
-        );
-        finding("roster_changing", Level::AtRisk, sentence).about(&names)
-    })
+    let cause =
+        format!("The roster of the network lease is being changed, so the lease does not protect {names}.");
+    call_to(&names, Code::RosterChanging, &cause)
 }
 
 fn outdated_roster(facts: &Facts<'_>) -> Option<Draft> {
@@ -184,13 +147,11 @@ fn outdated_roster(facts: &Facts<'_>) -> Option<Draft> {
                 && matches!(server.unarmed(), Some(Unarmed::NotInRoster | Unarmed::RosterOutdated)))
     };
     let names: Names = facts.members().filter(is_meant).map(|server| server.name).collect();
-    (!names.is_empty()).then(|| {
-        let sentence = format!(
-            "A server has joined, left or lost its state since the network lease was switched on, so the lease does not \
-             protect {names}. Run `apelora network-lease enable` again."
-        );
-        finding("roster_outdated", Level::AtRisk, sentence).about(&names)
-    })
+    let cause = format!(
+        "A server has joined, left or lost its state since the network lease was switched on, so the lease does not \
+         protect {names}."
+    );
+    call_to(&names, Code::RosterOutdated, &cause)
 }
 
 impl Server<'_> {
@@ -204,6 +165,6 @@ impl Server<'_> {
 
     /// Whether its boot is barred, by the word of its peers or its own agent.
     pub(crate) fn is_barred(&self) -> bool {
-        self.unarmed() == Some(Unarmed::Barred)
+        self.network_lease.as_ref().is_some_and(NetworkLease::is_barred)
     }
 }

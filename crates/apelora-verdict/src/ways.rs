@@ -1,13 +1,13 @@
 //! Weighs the two ways to a proof against each other: a member's BMC and its network lease. One is enough.
 
-use apelora_api::{NetworkLease, OpenEnum, Unarmed, ValveGap};
+use apelora_api::{NetworkLease, OpenEnum, Unarmed};
 use apelora_fencing::forecast::{Doubt, Forecast};
 use apelora_fencing::restart_plan::{PlanKind, StayReason};
 use apelora_fencing::{ProofKind, ReasonCode};
 
 use crate::instances::Placed;
 use crate::protection::{Cause, Protection};
-use crate::text::Names;
+use crate::text::group;
 
 const NO_BMC: Cause = Cause::Refused(ReasonCode::NotMapped);
 
@@ -40,7 +40,7 @@ pub(crate) fn weigh<'a>(
     own: impl Iterator<Item = &'a Placed<'a>>,
 ) -> Protection {
     let mut gaps = past_valve(own);
-    if !by_bmc.proofs.contains(&ProofKind::CutOff) {
+    if !by_bmc.is_barrable() {
         return without_lease(by_bmc, lease, gaps);
     }
     let is_about_bmc = |cause: &Cause| match cause {
@@ -72,7 +72,8 @@ fn without_lease(mut protection: Protection, lease: &NetworkLease, gaps: Vec<Cau
     let causes = &mut protection.causes;
     let position = causes.iter().position(|cause| *cause == NO_BMC);
     let why = lease.unarmed.as_ref().map(OpenEnum::known);
-    let unarmed = |why| Cause::Unarmed { why, clause: lease.clause.clone(), has_bmc: position.is_none() };
+    let (cause, remedy) = lease.cause_and_remedy();
+    let (cause, remedy) = (cause.to_owned(), remedy.map(str::to_owned));
     let mut of_lease = match why {
         Some(None) => vec![Cause::OtherVersion],
         Some(Some(Unarmed::NothingToRestart)) => Vec::new(),
@@ -88,7 +89,7 @@ fn without_lease(mut protection: Protection, lease: &NetworkLease, gaps: Vec<Cau
         {
             Vec::new()
         }
-        Some(Some(why)) => vec![unarmed(why)],
+        Some(Some(why)) => vec![Cause::Unarmed { why, cause, remedy, has_bmc: position.is_none() }],
         None => vec![Cause::BarPaused],
     };
     match position {
@@ -100,13 +101,7 @@ fn without_lease(mut protection: Protection, lease: &NetworkLease, gaps: Vec<Cau
 
 /// Returns one cause for each kind of gap.
 fn past_valve<'a>(own: impl Iterator<Item = &'a Placed<'a>>) -> Vec<Cause> {
-    let mut groups: Vec<(Option<ValveGap>, Names)> = Vec::new();
-    for instance in own.filter(|instance| is_past_valve(instance)) {
-        let gap = instance.status.valve_gap.as_ref().and_then(OpenEnum::known);
-        match groups.iter_mut().find(|(other, _)| *other == gap) {
-            Some((_, names)) => names.0.push(instance.label()),
-            None => groups.push((gap, Names::from_iter([instance.label()]))),
-        }
-    }
+    let gap = |instance: &Placed<'_>| instance.status.valve_gap.as_ref().and_then(OpenEnum::known);
+    let groups = group(own.filter(|it| is_past_valve(it)).map(|it| (gap(it), it.label())));
     groups.into_iter().map(|(gap, names)| Cause::PastValve(gap, names)).collect()
 }

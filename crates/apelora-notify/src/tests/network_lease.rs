@@ -15,6 +15,7 @@ fn each_finding_is_announced_only_after_its_usual_time() {
         ("peers_unheard", Level::AtRisk, 55, Severity::Warning),
         ("not_armed", Level::AtRisk, 55, Severity::Warning),
         ("successor_lacks_agents", Level::AtRisk, 55, Severity::Warning),
+        ("successor_lacks_bmc", Level::AtRisk, 55, Severity::Warning),
         ("roster_changing", Level::AtRisk, 295, Severity::Warning),
         ("roster_outdated", Level::AtRisk, 295, Severity::Warning),
     ] {

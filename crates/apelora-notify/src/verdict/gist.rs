@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use apelora_api::{Finding, Level, MAY_RUN_TWICE, Status};
+use apelora_api::{Finding, FindingCode as Code, Level, Status};
 use apelora_fencing::condition::MemberState;
 use serde::{Deserialize, Serialize};
 
-/// The codes of the findings that replace all findings about members.
-const MISSING_VIEW_CODES: [&str; 4] = ["cannot_tell", "cluster_unreadable", "leader_changes", "no_leader"];
+/// Whether a finding with this code replaces all findings about members.
+fn is_missing_view(code: &str) -> bool {
+    use Code::{CannotTell, ClusterUnreadable, LeaderChanges, NoLeader};
+    matches!(code.parse(), Ok(CannotTell | ClusterUnreadable | LeaderChanges | NoLeader))
+}
 
 /// What a finding means for people, from least to most urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -74,12 +77,12 @@ impl Concern {
                 | S::Locked
         );
         self.urgency == Urgency::Urgent
-            && (is_failed || matches!(self.code.as_str(), "locked_and_silent" | "flapping"))
+            && (is_failed || matches!(self.code.parse(), Ok(Code::LockedAndSilent | Code::Flapping)))
     }
 
     /// Whether instances may run twice.
     pub(super) fn is_double_run(&self) -> bool {
-        self.code == MAY_RUN_TWICE
+        self.code == Code::MayRunTwice
     }
 
     /// Whether `finding` has the same code and is about the same member.
@@ -91,8 +94,7 @@ impl Concern {
 /// Returns the finding that says why the verdict has no view of the members.
 fn missing_view(status: &Status) -> Option<&Finding> {
     // With members, `leader_changes` only says that they are not protected.
-    let mut findings = status.findings.iter();
-    findings.find(|finding| finding.members.is_empty() && MISSING_VIEW_CODES.contains(&finding.code.as_str()))
+    status.findings.iter().find(|finding| finding.members.is_empty() && is_missing_view(&finding.code))
 }
 
 /// Whether the verdict shows the members as they are now.
@@ -155,7 +157,7 @@ impl Gist {
             let is_hidden = missing_view.is_some_and(|cause| {
                 // Without a view, the verdict still knows its targets. A new call may replace one about the view.
                 (!call.member.is_empty() && !call.is_double_run())
-                    || (MISSING_VIEW_CODES.contains(&call.code.as_str()) && !cause.needs_person)
+                    || (is_missing_view(&call.code) && !cause.needs_person)
             });
             // While any server is away, the verdict expects that a lack of room or of workers may pass.
             let is_muted = |finding: &Finding| call.matches(finding) && !finding.needs_person;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_client::api::{Leader, LeaderState, Status, Switch};
+use apelora_client::api::{Leader, LeaderState, Passing, Status, Switch};
 use apelora_client::{Client, ClientError};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -115,11 +115,7 @@ async fn await_leader(client: &Client, switch: Switch) -> Result<Enabled, Client
 
 /// Whether nothing is wrong, but the workers have not checked the BMCs that were just added, or members are arming.
 fn is_settling(status: &Status) -> bool {
-    let passes = |code: &str| {
-        ["not_checked_yet", "successor_lacks_bmc", "not_listed_yet", "uuid_not_read_yet", "arming"]
-            .contains(&code)
-    };
-    !status.needs_person && status.findings.iter().any(|finding| passes(&finding.code))
+    !status.needs_person && status.findings.iter().any(|finding| finding.passing() == Passing::AtStart)
 }
 
 /// Whether the present leader has reported that it is in no dry run.

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use apelora_client::api::{Level, Status};
+use apelora_client::api::{Level, Passing, Status};
 use apelora_sharing::Edits;
 
 use super::apply::{self, Work};
@@ -28,8 +28,6 @@ use crate::sharing::state::State;
 
 /// How long setup waits for a verdict that is not about the start of the worker.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(45);
-/// The findings that pass once a worker has started.
-const STARTING: [&str; 4] = ["no_leader", "leader_changes", "not_listed_yet", "not_checked_yet"];
 
 /// Announces the plan, asks, and carries it out.
 pub(super) fn execute(
@@ -146,11 +144,12 @@ fn carry_out(work: &mut Work<'_>, steps: &[Step]) -> Result<(), CommandError> {
 fn show_verdict(has_restarted: bool, has_joined: bool) -> Result<(), CommandError> {
     let program = std::env::current_exe()?;
     let start = Instant::now();
-    let passes = |code: &str| STARTING.contains(&code) || has_joined && code == "only_worker";
+    let passes = |when| when == Passing::AtStart || has_joined && when == Passing::AtJoin;
     let is_starting = || {
         let answer = programs::answer(Command::new(&program).args(["status", "--format", "json"]));
         serde_json::from_str::<Status>(&answer).is_ok_and(|status| {
-            status.level() != Level::Unknown && status.findings.iter().any(|finding| passes(&finding.code))
+            status.level() != Level::Unknown
+                && status.findings.iter().any(|finding| passes(finding.passing()))
         })
     };
     while has_restarted && start.elapsed() < VERDICT_TIMEOUT && is_starting() {

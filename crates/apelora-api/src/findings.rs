@@ -1,0 +1,270 @@
+//! The table of the verdict's findings. The one in `docs/status.md` is generated from it.
+
+use apelora_fencing::ReasonCode;
+use apelora_fencing::reason::ReasonKind;
+use strum::{EnumString, IntoStaticStr, VariantArray};
+
+use crate::Level;
+
+/// What all findings with one code have in common.
+#[derive(Clone, Copy, Debug)]
+pub struct FindingKind {
+    /// The stable name.
+    pub code: &'static str,
+    /// The levels that it can have. The first applies unless the verdict chooses another.
+    pub levels: &'static [Level],
+    /// Whether and when it passes by itself.
+    pub passing: Passing,
+    /// The text of a link, and its page of the manual. Every finding that can need a person has one.
+    pub runbook: Option<(&'static str, &'static str)>,
+    /// What is the matter, without names.
+    pub cause: &'static str,
+    /// What to do if it needs a person. Empty if it never does.
+    pub remedy: &'static str,
+}
+
+/// Whether normal operation also causes a finding for a while. Messages wait that long, unless it is urgent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Passing {
+    /// It is news at once.
+    Never,
+    /// It may pass within this many seconds, as after a change of leader or a host's return.
+    Within(u64),
+    /// It passes once the workers have started and checked everything. `setup` and `enable` wait for that.
+    AtStart,
+    /// It passes once the worker of a new host has reported. `setup --join` waits for that.
+    AtJoin,
+    /// It passes with a lease agent's next request. Even an urgent message waits for that.
+    OnRenewal,
+}
+
+impl Passing {
+    /// The seconds after which the finding counts as lasting.
+    pub const fn secs(self) -> u64 {
+        match self {
+            Self::Never => 0,
+            Self::Within(secs) => secs,
+            Self::AtStart | Self::AtJoin => 60,
+            Self::OnRenewal => 6,
+        }
+    }
+}
+
+macro_rules! findings {
+    ($($name:ident, $($level:ident)|+, $passing:expr, $runbook:expr, $cause:literal, $remedy:expr;)+) => {
+        /// The code of a finding, unless that is a [`ReasonCode`]. The API has a variant's name in snake case.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, EnumString, IntoStaticStr, VariantArray)]
+        #[strum(serialize_all = "snake_case")]
+        pub enum FindingCode {
+            $(#[doc = $cause] $name,)+
+        }
+
+        impl FindingCode {
+            /// All codes, in the order of the table.
+            pub const ALL: &[Self] = Self::VARIANTS;
+
+            /// Its row of the table.
+            pub fn kind(self) -> FindingKind {
+                use Passing::*;
+                let (levels, passing, runbook, cause, remedy): (&[Level], _, _, _, _) = match self {
+                    $(Self::$name => (&[$(Level::$level),+], $passing, $runbook, $cause, $remedy),)+
+                };
+                FindingKind { code: self.into(), levels, passing, runbook, cause, remedy }
+            }
+        }
+    };
+}
+
+findings! {
+    MayRunTwice, Down, Never, TWO_COPIES, "A server may still run instances that were moved away.",
+        "Reboot it or switch it off now. If no copy runs there: `apelora member dismiss`.";
+    Silent, Down, Never, FIRST_LOOK, "A server does not answer.", LOOK;
+    NotProvenOff, Down, Never, NO_PROOF, "A server has been silent for too long without a proof.",
+        "Follow `apelora fence explain`, and look at the server.";
+    BeingSwitchedOff, Down, Never, FIRST_LOOK, "A server's power-off or bar is under way.", LOOK;
+    RestartingElsewhere, Down, Never, RESTARTS_WAIT, "A server's recovery is under way.", LOOK;
+    Unknown, Down, Never, FIRST_LOOK, "A server does not run, and its state is not known.", LOOK;
+    ProvenOff, Down | AtRisk, Never, BRING_BACK, "A server is off or cut off; `down` if instances are.",
+        "Repair it and switch it on: Apelora never does.";
+    Booting, Down | AtRisk, Never, FIRST_LOOK, "A server may be booting; `down` if instances are.", LOOK;
+    Flapping, AtRisk | Down, Never, FLAPPING,
+        "A server has failed three times in 15 minutes under this leader; `down` while it is away.",
+        "Look at its network and its power.";
+    PlannedWork, AtRisk | Down, Never, None,
+        "A server is locked or evacuated; `down` if an evacuated one has instances down.", "";
+    LockedAndSilent, Down, Never, LOCK, "Instances have waited ten minutes for a locked server.", ASK;
+    EvacuatedAndSilent, AtRisk, Never, FIRST_LOOK, "An evacuated server without a lock does not answer.",
+        "Look at it unless that is planned.";
+    WorkOverdue, AtRisk, Never, LOCK, "A server's power lock is past its planned end.", ASK;
+    LockOverdue, AtRisk, Never, OLD_HOLDS, "In a site without a cluster, a power lock is past its planned end.",
+        "Ask whether the work has ended.";
+    InstancesStarting, AtRisk, Never, None, "Instances on a running server are in `Error`, or have not started yet.", "";
+    InstancesDown, Down, Never, INSTANCE, "Instances on a running server need a person.",
+        "Mend the cause that `incus info --show-log` gives, and start them.";
+    InstancesRestarting, Down, Never, None, "Restarts go on although the server is back.", "";
+    NoLeader, Down, AtStart, NO_LEADER, "No worker leads.", "See `systemctl status apelora-worker`.";
+    ClusterUnreadable, Down, Within(60), NO_ANSWER, "The cluster does not answer.",
+        "If that lasts, look at the servers, their network and APELORA_INCUS_URL.";
+    LeaderChanges, AtRisk | Down, AtStart, None, "Another worker is taking over.", "";
+    CannotTell, Unknown, Never, CANNOT_TELL, "The database has no majority, or the leader's report is unreadable.",
+        "Ask a server on another host, or connect this one to the others again.";
+    OtherVersion, Unknown, Never, CANNOT_TELL, "The leader is too old or too new for this Apelora server.",
+        "Run the same version of server and worker.";
+    NotCheckedYet, AtRisk, AtStart, None, "A BMC has passed no check yet.", "";
+    CheckOverdue, AtRisk, Never, AT_RISK, "A BMC has passed no check for 30 minutes.",
+        "Look at the worker's log, and try the BMC on its host.";
+    UuidNotReadYet, AtRisk, AtStart, None, "A server's hardware UUID has not arrived.", "";
+    NotListedYet, AtRisk, AtStart, None, "The list of instances or free memory is 75 s old.", "";
+    InventoryStale, AtRisk, Never, AT_RISK, "The list of instances or free memory stays unreadable.",
+        "The worker's log says what cannot be read.";
+    NoRoom, AtRisk, Never, PLACEMENT, "No other server has room for an instance.",
+        "Free memory on the other servers, or add some.";
+    NoRestartTarget, AtRisk, Never, PLACEMENT, "No other server may take an instance, as under a placement group.",
+        "If an instance need not move, set its cluster.evacuate to stop.";
+    OtherFailure, AtRisk, Never, None, "Another failure is under way.", "";
+    MayBeSwapped, AtRisk, Never, AT_RISK, "A BMC could be that of a silent server.",
+        "Bring the other server back, or remove it from the BMC map if it has left the cluster.";
+    OnlyWorker, AtRisk, AtJoin, MORE_HOSTS, "A server's failure would end the last worker.",
+        "Run a second worker on another host, with a database that both reach, or move Apelora to a host outside the \
+         cluster. A worker of an older version does not count.";
+    OnlyDatabase, AtRisk, Within(60), MORE_HOSTS, "A server's failure would end the database.",
+        "If the database is replicated, too few of its hosts are connected: `apelora-galera status` names those to join \
+         or repair. Otherwise, replicate it with `apelora setup`, or move it to a host outside the cluster. Only if it \
+         runs elsewhere, or another tool fails it over, set APELORA_DATABASE_RUNS_ON=none.";
+    SuccessorLacksCluster, AtRisk, Within(60), AT_RISK, "A worker that could lead next cannot use the cluster.",
+        "Look at its log, its APELORA_INCUS_URL and its certificates.";
+    SuccessorLacksBmc, AtRisk, AtStart, JOIN_FILE, "A worker that could lead next cannot use a BMC.", ALIGN;
+    SuccessorLacksAgents, AtRisk, Within(60), NETWORK_LEASE, "Too few lease agents answer a worker that could lead next.",
+        "See that it can read the roster, and reaches their UDP port.";
+    BmcMapsDiffer, AtRisk, Never, JOIN_FILE,
+        "Workers that joined by a file have different maps, or one lacks a password.", ALIGN;
+    ValveClosed, Down, OnRenewal, NETWORK_LEASE, "A server has no network lease, so it sends nothing.", RECONNECT;
+    IncusWaits, Down, OnRenewal, NETWORK_LEASE, "A server's Incus waits for the network lease.", RECONNECT;
+    Barred, AtRisk | Down, Never, NETWORK_LEASE,
+        "A server is barred; `down` while it is listed as Online, or instances wait for its lock. The sentence says when it reboots.",
+        "End the lock or the dry run, or run `reboot -f -n` there.";
+    OutlivedBar, AtRisk, Never, NETWORK_LEASE, "A barred server still sends.", "Move its instances away, and reboot it.";
+    Arming, AtRisk, AtStart, None, "A server without a BMC is about to arm.", "";
+    NotArmed, AtRisk, Within(60), NETWORK_LEASE, "A server without a BMC is not armed.",
+        "`apelora network-lease show` says why.";
+    BypassesValve, AtRisk, Never, NETWORK_LEASE, "Only a power-off would restart an instance, and no BMC works.",
+        "Give the server a BMC that works.";
+    BmcUnusable, AtRisk, Never, CHECK_BMC, "Only its network lease protects a server, because its BMC would fail.",
+        "Mend what `apelora bmc check` names.";
+    // The leader has waited as long before it calls an agent silent.
+    LeaseAgentSilent, AtRisk, Within(30), NETWORK_LEASE, "A lease agent does not answer the worker.",
+        "See `systemctl status apelora-lease` there, and open the agents' UDP port.";
+    PeersUnheard, AtRisk, Within(60), NETWORK_LEASE, "A lease agent does not answer another.",
+        "Open the agents' UDP port between all members.";
+    RosterChanging, AtRisk, Within(300), NETWORK_LEASE, "A change of the roster has not ended.",
+        "If that was interrupted, run `apelora network-lease enable` or `apelora network-lease disable` again.";
+    RosterUnusable, AtRisk, Within(60), NETWORK_LEASE, "The leader cannot read the roster.", "Mend the file on its host.";
+    RosterOutdated, AtRisk, Within(300), NETWORK_LEASE, "A server has joined, left or lost its state.",
+        "Run `apelora network-lease enable` again.";
+    NotJoined, AtRisk, Within(60), ADD_SERVER, "A server has not joined Apelora.", "Run `apelora host add`.";
+    HostBehind, AtRisk, Within(60), HOSTS, "A host does not use the newest shared configuration.",
+        "See `journalctl -u apelora-agent` there.";
+    HostEdited, AtRisk, Within(60), HOSTS, "Shared files were edited on a host.",
+        "There, `apelora config apply` shares the edits, and `apelora config revert` undoes them.";
+    AgentSilent, AtRisk, Within(60), HOSTS, "A host's agent does not report.",
+        "Look at its service there, and at its TCP port.";
+    ConfigurationUnavailable, AtRisk, Within(60), HOSTS, "No living host has the newest shared configuration.",
+        "Bring back a host that has it, or repeat the changes that the audit trail lists.";
+    NoShutdownLock, AtRisk | Protected, Never, ADD_SERVER, "A clean reboot would be switched off.",
+        "Let the server join with `apelora host add`, and keep apelora-shutdown.service active.";
+    TargetFailing, AtRisk, Never, DELIVERY, "Messages do not arrive.", "`apelora notify list` says why.";
+    BackupFailing, AtRisk, Never, BACKUPS, "The daily backup fails on a host.", "Run it there to see the cause.";
+    CertificateEnds, AtRisk | Protected, Never, EXPIRY, "A certificate ends within a month.", "Renew it.";
+    LastBackup, Protected, Never, None, "The age of the last good backup.", "";
+    DoubtfulSetting, Protected, Never, None, "A number in the server's settings file has two readings.", "";
+    NoMessageTarget, Protected, Never, None, "Messages have no target.", "";
+    Immovable, Protected, Never, WHAT_RESTARTS, "Instances cannot move.", "";
+    LeftStopped, Protected, Never, None, "Instances stay stopped after a failure.", "";
+    InstancesAway, Protected, Never, None, "A server returned within the last week, and its instances have not.", "";
+    NeedsBmc, Protected, Never, NETWORK_LEASE, "Only its BMC protects a server: its network lease would fail.", "";
+    SingleNetwork, Protected, Never, None, "The network lease has no second network.", "";
+    Health, Protected, Never, None, "A BMC reports Warning or Critical.", "";
+    UuidUnverified, Protected, Never, None, "Swapped BMCs would go unnoticed.", "";
+    UptimeUnreadable, Protected, Never, None, "A reboot would go unnoticed. It also names LXD 5.0's limits.", "";
+    MemoryUnreadable, Protected, Never, None, "A lack of room would go unnoticed.", "";
+    NoNode, Protected, Never, NODE, "A server has no node, so it cannot be locked.", "";
+    FormerNode, Protected, Never, None, "An upgrade has unbound a server's node.", "";
+    NotAMember, Protected, Never, ADD_BMC, "The BMC map has a name that the cluster lacks.", "";
+    HostAway, Protected, Never, None, "A host has missed a change.", "";
+    HostLeft, Protected, Never, REPLACE, "A host has left the cluster.", "";
+    DatabaseHostUnknown, Protected, Never, None, "The database's address is taken to be outside the cluster.", "";
+    StorageLeases, Protected, Never, STORAGE_LEASES, "Storage leases would not work as configured.", "";
+    HoldsOverdue, Protected, Never, None, "In a site without a cluster, holds are past their planned end.", "";
+}
+
+const LOOK: &str = "`apelora member show` says what Apelora waits for.";
+const ASK: &str = "Ask who works there. `apelora member work stop` ends the lock.";
+const ALIGN: &str = "Run `apelora setup` on the host with the right map, copy its /etc/apelora/join.json to the other \
+                     host, and join with it there.";
+const RECONNECT: &str = "Start the other members' agents, and let them reach each other at their UDP port. If that \
+                         cannot be done, `apelora network-lease open-valve` overrides this. Follow its warning, which \
+                         is about every member.";
+
+type Link = Option<(&'static str, &'static str)>;
+
+const TWO_COPIES: Link = Some(("Runbook: two copies", "runbooks/night#danger-an-instance-may-run-twice"));
+const FIRST_LOOK: Link = Some(("Runbook: first look", "runbooks/night#first-look"));
+const NO_PROOF: Link =
+    Some(("Runbook: not proven off", "runbooks/night#a-member-is-silent-and-not-proven-off"));
+const BRING_BACK: Link = Some(("Runbook: bring it back", "runbooks/night#bring-a-failed-server-back"));
+const FLAPPING: Link = Some(("Runbook: it keeps failing", "runbooks/night#a-member-keeps-failing"));
+const INSTANCE: Link =
+    Some(("Runbook: instance down", "runbooks/night#an-instance-is-down-on-a-running-server"));
+const NO_LEADER: Link = Some(("Runbook: no worker leads", "runbooks/night#no-worker-leads"));
+const NO_ANSWER: Link = Some(("Runbook: no answer", "runbooks/night#the-cluster-does-not-answer"));
+const WRONG_BMC: Link = Some(("Runbook: the wrong BMC", "runbooks/night#a-bmc-belongs-to-another-server"));
+const LOCK: Link = Some(("Runbook: somebody else's lock", "runbooks/planned-work#somebody-elses-lock"));
+const AT_RISK: Link = Some(("Runbook: not protected", "runbooks/night#a-running-server-is-not-protected"));
+const CANNOT_TELL: Link = Some(("Runbook: no verdict", "runbooks/night#the-verdict-cannot-tell"));
+const ADD_BMC: Link = Some(("Guide: connect a BMC", "bmcs#add-a-bmc"));
+const CHECK_BMC: Link = Some(("Guide: check the BMCs", "bmcs#check-the-bmcs"));
+const NODE: Link = Some(("Guide: connect a server to its node", "bmcs#the-bmc-map"));
+const MORE_HOSTS: Link = Some(("Guide: set up more hosts", "setup"));
+const JOIN_FILE: Link = Some(("Guide: the join file", "setup#the-join-file"));
+const ADD_SERVER: Link = Some(("Guide: add a server", "hosts#add-a-server"));
+const HOSTS: Link = Some(("Guide: the hosts", "hosts#when-a-host-is-away"));
+const REPLACE: Link = Some(("Guide: replace a server", "hosts#replace-remove-grow"));
+const BACKUPS: Link = Some(("Guide: backups", "install#backups"));
+const EXPIRY: Link = Some(("Guide: certificates", "security#what-expires"));
+const DELIVERY: Link = Some(("Guide: messages", "messages#delivery"));
+const OLD_HOLDS: Link = Some(("Guide: forgotten holds", "holds#find-forgotten-holds"));
+const NETWORK_LEASE: Link = Some(("Guide: the network lease", "network-lease#what-the-verdict-reports"));
+const STORAGE_LEASES: Link = Some(("Storage leases", "storage-leases"));
+const WHAT_RESTARTS: Link = Some(("What restarts", "recovery#what-restarts"));
+const PLACEMENT: Link = Some(("Where instances go", "recovery#where-instances-go"));
+const RESTARTS_WAIT: Link = Some(("When restarts wait", "recovery#when-restarts-wait"));
+
+impl FindingKind {
+    /// Looks a code up. Returns `None` for one from a newer version.
+    pub fn of(code: &str) -> Option<Self> {
+        code.parse().map(FindingCode::kind).or_else(|_| code.parse().map(Self::refusal)).ok()
+    }
+
+    /// The finding that a guard or a BMC check leaves a server unprotected.
+    pub fn refusal(reason: ReasonCode) -> Self {
+        let runbook = match reason {
+            ReasonCode::HardwareMismatch | ReasonCode::Distrusted => WRONG_BMC,
+            ReasonCode::NotMapped | ReasonCode::MappingInvalid => ADD_BMC,
+            ReasonCode::DryRun => Some(("Guide: protect a cluster", "protect")),
+            _ if reason.kind() == ReasonKind::Bmc => Some(("Reason codes", "reasons#the-bmc")),
+            _ => Some(("Reason codes", "reasons")),
+        };
+        let passing = if reason == ReasonCode::ViewDisagrees { Passing::Within(60) } else { Passing::Never };
+        let (cause, remedy) = (reason.sentence(), reason.remedy());
+        Self { code: reason.as_str(), levels: &[Level::AtRisk], passing, runbook, cause, remedy }
+    }
+}
+
+impl PartialEq<FindingCode> for String {
+    fn eq(&self, code: &FindingCode) -> bool {
+        self == <&str>::from(code)
+    }
+}
+
+#[cfg(test)]
+mod tests;
