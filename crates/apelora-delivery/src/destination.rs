@@ -22,8 +22,10 @@ const TEXT_MAX: usize = 4_096;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {problem}")]
 pub struct InvalidTarget {
-    field: &'static str,
-    problem: &'static str,
+    /// The setting's name.
+    pub field: &'static str,
+    /// What is wrong with it.
+    pub problem: &'static str,
 }
 
 /// Returns a function that blames `field` for a problem.

@@ -56,6 +56,8 @@ pub(crate) struct Refusal {
     pub(crate) status: StatusCode,
     /// The error message, sent as `faultstring` in the response.
     pub(crate) text: String,
+    /// What a page shows instead, if `text` has parts that are meant for programs.
+    pub(crate) page_text: Option<String>,
     /// The `Retry-After` header in seconds.
     pub(crate) retry_after: Option<u16>,
     /// Whether the response has [`GATE_HEADER`].
@@ -67,15 +69,25 @@ pub(crate) struct Refusal {
 /// Ironic's text for requests that need a higher version.
 const NOT_IN_VERSION: &str = "Request not acceptable.";
 
+impl Refusal {
+    fn new(status: StatusCode, text: String) -> Self {
+        Self { status, text, page_text: None, retry_after: None, is_by_gate: false, trace: None }
+    }
+}
+
 impl ApiError {
     pub(crate) fn resource(status: StatusCode, text: impl Into<String>) -> Self {
-        Self::Resource(Refusal {
-            status,
-            text: text.into(),
-            retry_after: None,
-            is_by_gate: false,
-            trace: None,
-        })
+        Self::Resource(Refusal::new(status, text.into()))
+    }
+
+    /// Creates an error that pages word differently than the API.
+    pub(crate) fn reworded(status: StatusCode, text: String, page_text: String) -> Self {
+        Self::Resource(Refusal { page_text: Some(page_text), ..Refusal::new(status, text) })
+    }
+
+    /// Creates an error that begins with a reason code or a field's name for programs. Pages omit that.
+    pub(crate) fn coded(status: StatusCode, code: &str, text: &str) -> Self {
+        Self::reworded(status, format!("{code}: {text}"), text.to_owned())
     }
 
     /// Marks the error with [`GATE_HEADER`].
@@ -161,13 +173,7 @@ impl ApiError {
 
     /// Creates an error that tells the client to retry after `seconds`.
     pub(crate) fn retry_later(status: StatusCode, text: impl Into<String>, seconds: u16) -> Self {
-        Self::Resource(Refusal {
-            status,
-            text: text.into(),
-            retry_after: Some(seconds),
-            is_by_gate: false,
-            trace: None,
-        })
+        Self::Resource(Refusal { retry_after: Some(seconds), ..Refusal::new(status, text.into()) })
     }
 
     /// Creates the 500 for an internal fault. Only the log has the details.

@@ -100,13 +100,15 @@ fn conflict_if_running(
         .filter(|_| !row.online && row.incarnation == incarnation)?;
     let current = condition::for_member(snapshot, member);
     let hint = if current.will_be_switched_off { " No confirmation is needed." } else { "" };
-    Some(ApiError::conflict(format!(
-        "{}: Member {member} is not confirmed off: {evidence}. {member}: {}.{hint} If it runs, its instances \
-         would run twice and destroy their data. Look at the server. Only if you see that it is off, say so with \
-         \"although_it_reads_on\": true, or `apelora member confirm-off {member} --although-it-reads-on`",
-        ReasonCode::ReadsOn.as_str(),
+    let warning = format!(
+        "Member {member} is not confirmed off: {evidence}. {member}: {}.{hint} If it runs, its instances \
+         would run twice and destroy their data. Look at the server. Only if you see that it is off",
         current.sentence,
-    )))
+    );
+    let command = format!("apelora member confirm-off {member} --although-it-reads-on");
+    let code = ReasonCode::ReadsOn.as_str();
+    let text = format!("{code}: {warning}, say so with \"although_it_reads_on\": true, or `{command}`");
+    Some(ApiError::reworded(StatusCode::CONFLICT, text, format!("{warning}, tick the box.")))
 }
 
 /// Confirms that a member is hung rather than booting. Apelora may then switch it off.
@@ -209,12 +211,12 @@ pub(super) async fn trust(call: AllowedRequest, Path(name): Path<String>) -> Res
     {
         Ok(was_distrusted) => was_distrusted,
         Err(OperatorWriteError::Refused(code)) => {
-            return Err(ApiError::conflict(format!(
-                "{}: Member {member} stays distrusted: its BMC said Off when it was last read, while the cluster saw the \
+            let text = format!(
+                "Member {member} stays distrusted: its BMC said Off when it was last read, while the cluster saw the \
                  member Online. Correct cables, address or UUID, wait until the worker has read the BMC again (at most 15 \
-                 minutes), and repeat this",
-                code.as_str()
-            )));
+                 minutes), and repeat this"
+            );
+            return Err(ApiError::coded(StatusCode::CONFLICT, code.as_str(), &text));
         }
         Err(other) => return Err(database_error(&other, &member)),
     };
@@ -273,14 +275,13 @@ fn parse_incarnation(body: &Map<String, Value>) -> Result<Incarnation, ApiError>
 /// Reads and validates the `reason` field of the request body.
 pub(super) fn parse_reason(body: &Map<String, Value>) -> Result<String, ApiError> {
     let text = string_field(body, "reason")?.trim();
+    let invalid = |problem: &str| ApiError::coded(StatusCode::BAD_REQUEST, "reason", problem);
     // A reason needs at least one letter or digit.
     if !text.chars().any(char::is_alphanumeric) {
-        return Err(ApiError::bad_request(
-            "reason: say how you know; the reason is written to the audit trail",
-        ));
+        return Err(invalid("say how you know; the reason is written to the audit trail"));
     }
     if text.chars().count() > REASON_MAX {
-        return Err(ApiError::bad_request(format!("reason: at most {REASON_MAX} characters are stored")));
+        return Err(invalid(&format!("at most {REASON_MAX} characters are stored")));
     }
     args::reject_nul("reason", text).map(str::to_owned)
 }
@@ -295,7 +296,7 @@ fn conflict_error(member: &MemberName, incarnation: Incarnation, code: ReasonCod
         ),
         other => format!("Member {member} is not confirmed off: {} {}", other.sentence(), other.remedy()),
     };
-    ApiError::conflict(format!("{}: {sentence}", code.as_str()))
+    ApiError::coded(StatusCode::CONFLICT, code.as_str(), &sentence)
 }
 
 fn database_error(failure: &OperatorWriteError, member: &MemberName) -> ApiError {

@@ -55,7 +55,8 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Json<Targets>, ApiError
 pub(super) async fn add(call: AllowedRequest) -> Result<Response, ApiError> {
     call.request.query().deny_unknown(&[])?;
     let new = parse_target(&call)?;
-    let destination = Destination::new(&new).map_err(|error| ApiError::bad_request(error.to_string()))?;
+    let destination = Destination::new(&new)
+        .map_err(|error| ApiError::coded(StatusCode::BAD_REQUEST, error.field, error.problem))?;
     let store = call.app.store();
     if store.targets().await.map_err(store_error)?.len() >= TARGETS_MAX {
         return Err(ApiError::conflict(format!("There are {TARGETS_MAX} targets already. Remove one first")));

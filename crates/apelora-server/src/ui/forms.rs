@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::pages::{self, PageRequest, error_advice};
-use crate::error::ApiError;
+use crate::error::{ApiError, Refusal};
 use crate::request_pipeline::{RESERVATION_ATTEMPTS, RESERVATION_RETRY_DELAY, WRITE_TIMEOUT};
 use crate::response::Success;
 
@@ -86,18 +86,13 @@ pub(super) async fn with_own_deadline<T>(step: impl Future<Output = T>) -> T {
 
 /// Rewords an API error for the web UI.
 pub(super) fn error_text(error: &ApiError) -> String {
-    if let ApiError::Reserved { host, .. } = error {
-        return format!(
-            "Another service ({host}) is changing this node. Nothing was changed. Please try again."
-        );
+    match error {
+        ApiError::Reserved { host, .. } => {
+            format!("Another service ({host}) is changing this node. Nothing was changed. Please try again.")
+        }
+        ApiError::Resource(Refusal { page_text: Some(text), .. }) => text.clone(),
+        _ => error.text().unwrap_or(error_advice(error.status())).to_owned(),
     }
-    let text = error.text().unwrap_or(error_advice(error.status()));
-    // Strip the leading reason code, which is meant for programs. Refer to the checkbox instead of the API
-    // argument.
-    let is_code = |prefix: &str| prefix.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
-    let text = text.split_once(": ").filter(|(code, _)| is_code(code)).map_or(text, |(_, text)| text);
-    text.split_once(", say so with \"although_it_reads_on\"")
-        .map_or_else(|| text.to_owned(), |(text, _)| format!("{text}, tick the box."))
 }
 
 pub(super) fn unknown_action() -> ApiError {
@@ -297,12 +292,9 @@ mod tests {
 
     #[test]
     fn refusals_are_for_people() {
-        let text = "reads_on: Member s4 is not confirmed off: it runs. Only if you see that it is off, say so with \
-                    \"although_it_reads_on\": true, or `apelora member confirm-off s4`";
-        assert_eq!(
-            error_text(&ApiError::conflict(text)),
-            "Member s4 is not confirmed off: it runs. Only if you see that it is off, tick the box."
-        );
+        let coded = ApiError::coded(http::StatusCode::CONFLICT, "reads_on", "Member s4 is not off: it runs");
+        assert_eq!(coded.text(), Some("reads_on: Member s4 is not off: it runs"));
+        assert_eq!(error_text(&coded), "Member s4 is not off: it runs");
         assert_eq!(error_text(&ApiError::conflict("Node x: it is full")), "Node x: it is full");
         let reserved = ApiError::Reserved { uuid: "u".to_owned(), host: "ironic-1".to_owned() };
         assert!(error_text(&reserved).contains("ironic-1"));

@@ -256,7 +256,11 @@ async fn a_person_confirms_a_server_off() {
         ],
     );
     let contradicted = send(&lab, path, &confirm("s2", false)).await.expect(409);
-    assert_contains(&contradicted.body, &["its BMC read On", "tick the box."]);
+    assert_contains(
+        &contradicted.body,
+        &["its BMC read On", "Only if you see that it is off, tick the box."],
+    );
+    assert!(!contradicted.body.contains("reads_on: ") && !contradicted.body.contains("say so with"));
     assert!(!contradicted.body.contains("reads_on: ") && !contradicted.body.contains("--although"));
     assert_eq!(lab.get("/apelora/v1/members/s2").await["member"]["fenced"], false);
 
