@@ -8,7 +8,7 @@
 use serde_json::Value;
 use strum::{EnumString, IntoStaticStr};
 
-use crate::Entry;
+use crate::{Entry, json};
 
 /// The states in which a node's ports may be rewired.
 const REWIRABLE: [&str; 4] = ["enroll", "inspecting", "inspect wait", "manageable"];
@@ -155,11 +155,7 @@ fn changes(operation: &Value, resource: &Value) -> bool {
 
 /// Reads a boolean as Ironic does.
 fn truth(value: &Value) -> Option<bool> {
-    match value.as_str().map(|text| text.trim().to_ascii_lowercase()).as_deref() {
-        Some("1" | "t" | "true" | "on" | "y" | "yes") => Some(true),
-        Some("0" | "f" | "false" | "off" | "n" | "no") => Some(false),
-        _ => value.as_bool(),
-    }
+    value.as_str().map_or(value.as_bool(), json::parse_bool)
 }
 
 /// Whether the patch itself sets the flag, with which Ironic allows it to change interfaces.

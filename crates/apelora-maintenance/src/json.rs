@@ -142,6 +142,17 @@ pub fn parse_zoned(text: &str) -> Option<PrimitiveDateTime> {
     parse_iso(text)?.replace_nanosecond(0).ok()
 }
 
+/// Ironic's spellings of `false`.
+pub const FALSE: [&str; 6] = ["0", "f", "false", "n", "no", "off"];
+/// Ironic's spellings of `true`.
+pub const TRUE: [&str; 6] = ["1", "on", "t", "true", "y", "yes"];
+
+/// Parses one of Ironic's spellings of a boolean. Case and surrounding spaces are ignored.
+pub fn parse_bool(text: &str) -> Option<bool> {
+    let matches = |spelling: &&str| text.trim().eq_ignore_ascii_case(spelling);
+    if TRUE.iter().any(matches) { Some(true) } else { FALSE.iter().any(matches).then_some(false) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -110,7 +110,7 @@ fn title(events: &[&HoldEvent]) -> String {
         if std::mem::replace(&mut previous, noun) == noun {
             return format!("{count} {verb}");
         }
-        format!("{count} {}{} {verb}", noun.to_lowercase(), if count == 1 { "" } else { "s" })
+        format!("{} {verb}", apelora_text::pluralize(count, &noun.to_lowercase()))
     };
     counts.into_iter().map(part).collect::<Vec<_>>().join(", ")
 }

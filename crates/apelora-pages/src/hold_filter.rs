@@ -148,7 +148,7 @@ impl HoldFilter {
                     select name="days" {
                         option value="" { "any age" }
                         @for days in ages {
-                            option value=(days) selected[self.days == Some(days)] { (count(days.into(), "day")) }
+                            option value=(days) selected[self.days == Some(days)] { (count(days, "day")) }
                         }
                     }
                 }

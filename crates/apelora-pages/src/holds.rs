@@ -197,8 +197,10 @@ fn card(
 ) -> Markup {
     let Some(&Row { card, .. }) = visible.first() else { return html! {} };
     let rows = || all.iter().filter(|row| row.card == card);
-    let holds =
-        count(rows().map(|row| row.holds.len()).sum(), if filter.planned { "window" } else { "hold" });
+    let holds = count(
+        rows().map(|row| row.holds.len()).sum::<usize>(),
+        if filter.planned { "window" } else { "hold" },
+    );
     let (id, title) = match card {
         Card::Stale => ("stale", html! { "Without an owner" }),
         Card::References => ("references", html! { "By reference" }),

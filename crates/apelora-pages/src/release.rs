@@ -213,7 +213,7 @@ fn table(clock: PageTime, rows: &[Row<'_>], is_planned: bool, [then, free, held]
                 }
             }
             @if rows.len() > ROWS_MAX {
-                p.quiet { "And " (count(rows[ROWS_MAX..].iter().map(|row| row.nodes.len()).sum(), "more node")) "." }
+                p.quiet { "And " (count(rows[ROWS_MAX..].iter().map(|row| row.nodes.len()).sum::<usize>(), "more node")) "." }
             }
         }
     }

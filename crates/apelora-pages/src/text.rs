@@ -1,6 +1,7 @@
 //! Helpers for formatting text from API responses.
 
 pub(crate) use apelora_fencing::foreign_text::shell_quote;
+pub(crate) use apelora_text::pluralize as count;
 use std::borrow::Cow;
 
 use apelora_api::MaintainedNode;
@@ -107,12 +108,6 @@ pub(crate) fn names(names: &[impl AsRef<str>]) -> Markup {
 pub(crate) fn matches_search(search: &str, mut fields: impl Iterator<Item = impl AsRef<str>>) -> bool {
     let search = search.to_lowercase();
     search.is_empty() || fields.any(|field| field.as_ref().to_lowercase().contains(&search))
-}
-
-/// Formats a count followed by `noun`, adding a plural "s" if needed.
-pub(crate) fn count(number: usize, noun: &str) -> String {
-    let plural = if number == 1 { "" } else { "s" };
-    format!("{number} {noun}{plural}")
 }
 
 /// The address of a server's page.

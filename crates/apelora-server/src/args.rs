@@ -159,18 +159,14 @@ impl Args {
     }
 }
 
-/// The accepted spellings of `false`.
-const FALSE: [&str; 6] = ["0", "f", "false", "n", "no", "off"];
-const TRUE: [&str; 6] = ["1", "on", "t", "true", "y", "yes"];
-
 /// Parses a JSON boolean, or a string such as `yes` or `off` (case-insensitive).
 pub(crate) fn boolean(name: &str, value: &Value) -> Result<bool, ApiError> {
     if let Value::Bool(value) = value {
         return Ok(*value);
     }
     let text = python_format::display(value);
-    parse_bool(&text).ok_or_else(|| {
-        let mut spellings = [FALSE, TRUE].concat();
+    json::parse_bool(&text).ok_or_else(|| {
+        let mut spellings = [json::FALSE, json::TRUE].concat();
         spellings.sort_unstable();
         ApiError::bad_request(format!(
             "Invalid {name}: Unrecognized value {}, acceptable values are: {}",
@@ -178,12 +174,6 @@ pub(crate) fn boolean(name: &str, value: &Value) -> Result<bool, ApiError> {
             python_format::repr_joined(&spellings)
         ))
     })
-}
-
-/// Parses one of Ironic's spellings of a boolean. Case and surrounding spaces are ignored.
-pub(crate) fn parse_bool(text: &str) -> Option<bool> {
-    let matches = |spelling: &&str| text.trim().eq_ignore_ascii_case(spelling);
-    if TRUE.iter().any(matches) { Some(true) } else { FALSE.iter().any(matches).then_some(false) }
 }
 
 /// Parses a UUID. The standard hyphenated form is lowercased; other forms are returned unchanged.

@@ -19,3 +19,8 @@ pub use look_alike::{LookAlike, look_alike};
 pub use pasted::{without_fences, without_paste_marks};
 pub use position::Position;
 pub use read::{open_regular, read, read_bytes, read_file, read_line};
+
+/// Formats a count with its noun: "1 member", "2 members".
+pub fn pluralize<N: std::fmt::Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == N::from(1) { "" } else { "s" })
+}

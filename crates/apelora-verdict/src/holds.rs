@@ -2,6 +2,7 @@
 
 use apelora_api::{Brief, Finding, FindingCode as Code, HoldSummary, Level, OpenEnum, Status};
 use apelora_maintenance::entry_types::POWER_LOCK;
+use apelora_text::pluralize;
 
 use crate::findings::{call, finding};
 use crate::{Facts, LeaderView, notes, upkeep};
@@ -41,7 +42,7 @@ fn headline(holds: &HoldSummary) -> String {
         nodes => format!(
             "{} out of service, for {}.",
             are(nodes, "node"),
-            amount(holds.entries.values().sum(), "hold")
+            pluralize(holds.entries.values().sum::<u64>(), "hold")
         ),
     };
     if holds.planned == 0 { now } else { format!("{now} {} planned.", are(holds.planned, "window")) }
@@ -58,10 +59,6 @@ fn overdue(holds: &HoldSummary) -> Option<Finding> {
     Some(draft.with_command("apelora node maintenance list --overdue").into())
 }
 
-fn amount(number: u64, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
 fn are(number: u64, noun: &str) -> String {
-    format!("{} {}", amount(number, noun), if number == 1 { "is" } else { "are" })
+    format!("{} {}", pluralize(number, noun), if number == 1 { "is" } else { "are" })
 }

@@ -18,11 +18,11 @@
 
 use apelora_maintenance::flag_permission::Request;
 use apelora_maintenance::gate::Action;
+use apelora_maintenance::json::parse_bool;
 use http::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
-use crate::args::parse_bool;
 use crate::baremetal_route::{decode_path, decode_segments, has_encoded_slash};
 
 /// The path segment of the maintenance resource, without and with the `.json` suffix that old clients append.

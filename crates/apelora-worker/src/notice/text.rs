@@ -7,6 +7,7 @@ use apelora_fencing::status::Health;
 use apelora_fencing::write::RecordOutcome;
 use apelora_fencing::{ReasonCode, RecordId};
 use apelora_leader::event::StepDownCause;
+use apelora_text::pluralize;
 
 use super::{Notice, StepDownReason};
 
@@ -248,9 +249,4 @@ impl fmt::Display for Notice {
             ),
         }
     }
-}
-
-/// Formats a count with its noun: "1 member", "2 members".
-fn pluralize(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
