@@ -77,22 +77,6 @@ impl Store {
             }))
         })
     }
-
-    /// Reads a page of nodes into memory, whatever it weighs. For tests.
-    #[doc(hidden)]
-    pub fn nodes<'a>(&'a self, query: &'a NodeQuery) -> BoxFuture<'a, Result<Vec<NodeRow>, StoreError>> {
-        Box::pin(async move {
-            let mut parts = match self.node_page(query).await? {
-                NodePage::Whole(rows) => return Ok(rows),
-                NodePage::InParts(parts) => parts,
-            };
-            let mut rows = Vec::new();
-            while let Some(part) = parts.next_part().await? {
-                rows.extend(part);
-            }
-            Ok(rows)
-        })
-    }
 }
 
 /// Groups primary keys, given with the sizes of their nodes, into parts.

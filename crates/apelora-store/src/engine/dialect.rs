@@ -87,6 +87,11 @@ impl Engine {
         };
     }
 
+    /// The marker for a first page. Without one, MySQL 8.4 returns the rows of one indexed value in ascending order.
+    pub(crate) fn first_marker(self, direction: Direction) -> Option<i64> {
+        (self == Self::MariaDb && direction == Direction::Descending).then_some(i64::MAX)
+    }
+
     /// Builds a further equality filter for a query that already has a [`Self::primary_filter`].
     ///
     /// Without table statistics, SQLite might use the index of `column` instead of the primary filter's

@@ -24,14 +24,16 @@ const DUPLICATE_COLUMN: &str = "duplicate column name";
 pub(crate) async fn upgrade(pools: &Pools, up_to: Option<u32>, database: &str) -> Result<(), ConnectError> {
     let up_to = up_to.unwrap_or(migrations::LATEST);
     let mut conn = pools.writer(None).await?;
-    if conn.engine() == Engine::Sqlite {
-        return upgrade_sqlite(conn, up_to, database).await;
+    if conn.engine() != Engine::Sqlite {
+        check_server(&mut conn, database).await?;
     }
-    check_server(&mut conn, database).await?;
     ironic_database::check_tables(&mut conn, database).await?;
     compatibility::status(&mut conn).await?.check_origin(database)?;
     if is_at_version(&mut conn, up_to).await? {
         return Ok(());
+    }
+    if conn.engine() == Engine::Sqlite {
+        return upgrade_sqlite(conn, up_to).await;
     }
     create_migration_tables(&mut conn).await?;
     let holder = random::holder_id();
@@ -58,12 +60,7 @@ pub(crate) async fn upgrade(pools: &Pools, up_to: Option<u32>, database: &str) -
 }
 
 /// Upgrades an SQLite file in one transaction, which also locks out other processes.
-async fn upgrade_sqlite(mut conn: Conn, up_to: u32, database: &str) -> Result<(), ConnectError> {
-    ironic_database::check_tables(&mut conn, database).await?;
-    compatibility::status(&mut conn).await?.check_origin(database)?;
-    if is_at_version(&mut conn, up_to).await? {
-        return Ok(());
-    }
+async fn upgrade_sqlite(mut conn: Conn, up_to: u32) -> Result<(), ConnectError> {
     conn.begin().await?;
     for statement in core_tables::migration().create_statements(Engine::Sqlite) {
         conn.run(statement).await?;

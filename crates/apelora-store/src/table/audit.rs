@@ -210,9 +210,7 @@ pub(crate) fn select_candidates(engine: Engine, query: &AuditQuery) -> SelectSta
     if let Some((column, value)) = filters(query).next() {
         engine.primary_filter(&mut select, column, value, direction);
     }
-    // Without a bound on `seq`, MySQL 8.4 returns the rows of one indexed value in ascending order.
-    let after =
-        after.or((engine == Engine::MariaDb && direction == Direction::Descending).then_some(i64::MAX));
+    let after = after.or(engine.first_marker(direction));
     select.and_where_option(after.map(|after| after_marker("seq", direction, after)));
     engine.order(&mut select, "seq", direction, false);
     select

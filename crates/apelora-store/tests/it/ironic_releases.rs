@@ -8,7 +8,9 @@ use apelora_store::{
 };
 
 use crate::adopt::on_ironics_engines;
-use crate::lab::{Lab, add, authority, by_uuid, make_node, make_node_with, operate, stamp, stamp_after};
+use crate::lab::{
+    Lab, add, authority, by_uuid, make_node, make_node_with, operate, read_nodes, stamp, stamp_after,
+};
 use crate::schema::{catalogue, ironic_schema};
 
 /// The columns that Ironic added after 2024.1, with their types.
@@ -69,7 +71,7 @@ async fn columns_that_an_old_ironic_lacks_are_null_and_are_not_added() {
         let second = make_node(&store, "n2").await;
 
         let names = async |query: NodeQuery| {
-            let rows = store.nodes(&query).await.unwrap();
+            let rows = read_nodes(&store, &query).await.unwrap();
             assert!(rows.iter().all(|row| row.get(NodeColumn::Health).is_null()));
             rows.iter().map(|row| row.text(NodeColumn::Name).unwrap()).collect::<Vec<_>>().join(",")
         };

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use apelora_lab::proxy::Proxy;
 use apelora_maintenance::{Authority, Denial, Entry, LockedNode, NewEntry, Operation, Scope, Stamp, plan};
 use apelora_store::{
-    Cell, ChangeError, ChangedNode, DatabaseUrl, Engine, NodeChange, NodeColumn, NodeKey, NodePatch, Store,
-    StoreConfig,
+    Cell, ChangeError, ChangedNode, DatabaseUrl, Engine, NodeChange, NodeColumn, NodeKey, NodePage,
+    NodePatch, NodeQuery, NodeRow, Store, StoreConfig, StoreError,
 };
 use sqlx::{AssertSqlSafe, Connection, MySqlConnection, PgConnection, Row, SqliteConnection};
 use tempfile::TempDir;
@@ -301,4 +301,17 @@ pub fn as_mariadb(plan: &str) -> String {
     }
     let plan = plan.replace("\"using_filesort\": false", "");
     plan.split_whitespace().collect::<Vec<_>>().join(" ").replace("[ ", "[").replace(" ]", "]")
+}
+
+/// Reads a page of nodes into memory, whatever it weighs.
+pub(crate) async fn read_nodes(store: &Store, query: &NodeQuery) -> Result<Vec<NodeRow>, StoreError> {
+    let mut parts = match store.node_page(query).await? {
+        NodePage::Whole(rows) => return Ok(rows),
+        NodePage::InParts(parts) => parts,
+    };
+    let mut rows = Vec::new();
+    while let Some(part) = parts.next_part().await? {
+        rows.extend(part);
+    }
+    Ok(rows)
 }

@@ -7,7 +7,9 @@ use apelora_store::{
     NodeRow, Store, StoreError,
 };
 
-use crate::lab::{Lab, as_mariadb, id, make_node_with, on_every_engine, operate, set, stamp_after, system};
+use crate::lab::{
+    Lab, as_mariadb, id, make_node_with, on_every_engine, operate, read_nodes, set, stamp_after, system,
+};
 
 const NODES: usize = 5_000;
 
@@ -76,7 +78,7 @@ async fn pages(store: &Store, query: &NodeQuery) -> Vec<NodeRow> {
     let mut query = query.clone();
     let mut all = Vec::new();
     loop {
-        let page = store.nodes(&query).await.unwrap();
+        let page = read_nodes(store, &query).await.unwrap();
         let Some(last) = page.last() else { return all };
         query.marker = last.text(NodeColumn::Uuid).map(str::to_owned);
         all.extend(page);
@@ -97,7 +99,7 @@ async fn pages_through_5000_nodes_miss_none_and_repeat_none_in_every_order() {
             NodeColumn::ProvisionUpdatedAt,
             NodeColumn::ConductorGroup,
         ];
-        let everything = store.nodes(&NodeQuery::new(&columns, 10_000)).await.unwrap();
+        let everything = read_nodes(&store, &NodeQuery::new(&columns, 10_000)).await.unwrap();
         assert_eq!(everything.len(), NODES);
         for sort in columns {
             for direction in [Direction::Ascending, Direction::Descending] {
@@ -125,7 +127,7 @@ async fn pages_through_5000_nodes_miss_none_and_repeat_none_in_every_order() {
             .count();
         assert_eq!(found.len(), wanted);
         let unknown = NodeQuery { marker: Some(id().to_string()), ..NodeQuery::new(&columns, 7) };
-        assert!(matches!(store.nodes(&unknown).await, Err(StoreError::UnknownMarker(_))));
+        assert!(matches!(read_nodes(&store, &unknown).await, Err(StoreError::UnknownMarker(_))));
     })
     .await;
 }
@@ -172,7 +174,7 @@ async fn filters_of_indexed_columns_use_their_indexes() {
             assert!(is_used, "{}: {index} for {:?}:\n{plan}", lab.engine, query.filters);
         }
         // The default list uses the primary key, so a late page is as fast as the first.
-        let all = store.nodes(&NodeQuery::new(&[NodeColumn::Uuid], 10_000)).await.unwrap();
+        let all = read_nodes(&store, &NodeQuery::new(&[NodeColumn::Uuid], 10_000)).await.unwrap();
         let deep = all[all.len() - 200].text(NodeColumn::Uuid).unwrap().to_owned();
         for marker in [None, Some(deep)] {
             let query = NodeQuery { marker: marker.clone(), ..NodeQuery::new(&[NodeColumn::Uuid], 100) };
@@ -203,7 +205,7 @@ async fn a_page_sorted_by_name_searches_the_index_of_names() {
                 sort: (NodeColumn::Name, direction),
                 ..NodeQuery::new(NodeColumn::ALL, 10)
             };
-            let half = store.nodes(&NodeQuery { limit: 2_500, ..first.clone() }).await.unwrap();
+            let half = read_nodes(&store, &NodeQuery { limit: 2_500, ..first.clone() }).await.unwrap();
             let middle = half.last().and_then(|row| row.text(NodeColumn::Uuid)).map(str::to_owned);
             for marker in [None, middle] {
                 let plan = store.explain(&NodeQuery { marker, ..first.clone() }).await.unwrap();
@@ -238,7 +240,7 @@ async fn every_filter_finds_what_it_says() {
         }
         let find = async |filters: Vec<NodeFilter>| {
             let query = NodeQuery { filters, ..NodeQuery::new(&[NodeColumn::Name], 100) };
-            let rows = store.nodes(&query).await.unwrap();
+            let rows = read_nodes(&store, &query).await.unwrap();
             rows.iter().map(|r| r.text(NodeColumn::Name).unwrap()).collect::<String>()
         };
         let contains = |part: &str| vec![NodeFilter::Contains(NodeColumn::Description, part.to_owned())];
@@ -284,8 +286,8 @@ async fn every_filter_finds_what_it_says() {
             assert_eq!(find(filters).await, found, "{context}");
         }
         // Without columns, the result still has one row for each node.
-        assert_eq!(store.nodes(&NodeQuery::new(&[], 100)).await.unwrap().len(), 5);
-        assert_eq!(store.nodes(&NodeQuery::new(&[], 0)).await.unwrap().len(), 0);
+        assert_eq!(read_nodes(&store, &NodeQuery::new(&[], 100)).await.unwrap().len(), 5);
+        assert_eq!(read_nodes(&store, &NodeQuery::new(&[], 0)).await.unwrap().len(), 0);
     })
     .await;
 }

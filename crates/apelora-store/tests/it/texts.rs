@@ -5,7 +5,7 @@ use apelora_store::{Cell, NodeColumn, NodeFilter, NodeKey, NodePatch, NodeQuery}
 
 use crate::lab::{
     START, add, assert_invariants, authority, by_uuid, id, make_node, make_node_with, on_every_engine,
-    operate, set, stamp, system,
+    operate, read_nodes, set, stamp, system,
 };
 
 const AWKWARD: &[&str] = &[
@@ -43,7 +43,7 @@ async fn awkward_texts_come_back_as_they_were_and_are_told_apart() {
             }
             let filter = NodeFilter::Equals(NodeColumn::Owner, (*text).into());
             let query = NodeQuery { filters: vec![filter], ..NodeQuery::new(&[NodeColumn::Uuid], 10) };
-            assert_eq!(store.nodes(&query).await.unwrap().len(), 1, "{text:?}");
+            assert_eq!(read_nodes(&store, &query).await.unwrap().len(), 1, "{text:?}");
 
             operate(&store, &uuid, &set(text), &system(), &stamp()).await.unwrap();
             let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
