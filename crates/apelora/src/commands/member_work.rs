@@ -157,7 +157,7 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> 
         format!("{member} is locked for you{since}.{}", until.unwrap_or_default()),
         format!("{safety} Apelora does not switch it off before `apelora member work stop {member}`."),
         if is_evacuated {
-            "Its instances are away.".to_owned()
+            "Its instances were moved away or stopped.".to_owned()
         } else {
             "NOT safe: its instances. They stop with the server, and start elsewhere only when it is proven off; --evacuate \
              moves them away first."

@@ -191,16 +191,13 @@ fn list_instances(common: ClientArgs, environment: EnvVars) -> Result<(), Comman
 }
 
 fn instance_table(list: &Instances, max_width: Option<usize>) -> String {
-    if list.instances.is_empty() && !list.current {
-        return "No instance is known, because no worker has reported any.".to_owned();
-    }
     let warning = if list.current {
         ""
     } else {
         "This is the last known state, and may be old: `apelora status` says why.\n"
     };
     if list.instances.is_empty() {
-        return "No instance is known.".to_owned();
+        return format!("{warning}No instance is known.");
     }
     let table = Table::new(&list.instances)
         .column("Project", Fit::Truncate, |instance| &instance.project)
@@ -209,4 +206,16 @@ fn instance_table(list: &Instances, max_width: Option<usize>) -> String {
         .column("On", Fit::Full, |instance| &instance.member)
         .column("If that server fails", Fit::Wrap, |instance| &instance.sentence);
     format!("{warning}{}", table.render(max_width))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_empty_list_is_called_old() {
+        let text = |current| instance_table(&Instances { current, instances: Vec::new() }, None);
+        assert_eq!(text(true), "No instance is known.");
+        assert!(text(false).contains("may be old") && text(false).ends_with("\nNo instance is known."));
+    }
 }

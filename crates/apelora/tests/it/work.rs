@@ -275,7 +275,10 @@ fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back()
     let on_s3 = |arguments: &[&str]| run(server.dir.path(), &environment, arguments);
     let evacuate = ["member", "work", "start", "s3", "--reason", "firmware", "--evacuate"];
     let output = on_s3(&evacuate);
-    assert!(output.code == 0 && output.out.ends_with("Its instances are away.\n"), "{output:?}");
+    assert!(
+        output.code == 0 && output.out.ends_with("Its instances were moved away or stopped.\n"),
+        "{output:?}"
+    );
     let on = cluster.site.cluster().running_on("default", "web3");
     assert!(on.len() == 1 && on[0] != "s3", "{on:?}");
 
@@ -294,7 +297,8 @@ fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back()
     set_author("anna");
     let joined = on_s3(&["member", "work", "start", "s3", "--reason", "cables"]);
     assert!(
-        joined.out.contains("NOT alone") && joined.out.ends_with("Its instances are away.\n"),
+        joined.out.contains("NOT alone")
+            && joined.out.ends_with("Its instances were moved away or stopped.\n"),
         "{joined:?}"
     );
     let left = on_s3(&["member", "work", "stop", "s3"]);
