@@ -56,8 +56,8 @@ pub use deadline::with_deadline;
 pub use error::{ChangeError, Conflict, ConnectError, DatabaseMessage, Outage, StoreError, Unstorable};
 pub use leader::{
     ConfirmedOff, CreatedNode, DatabaseSite, EvidenceRow, FenceRecord, LeaderConfig, LeaderHandle,
-    LeaseState, MemberDetails, MemberNode, OffConfirmation, OpenOutages, OperatorWriteError, PastState,
-    ProofDetails, ProofQuery, RecordQuery, StatusRow, StoredCheck, StoredInstance, StoredRecovery,
+    LeaseState, MemberDetails, MemberFlag, MemberNode, OffConfirmation, OpenOutages, OperatorWriteError,
+    PastState, ProofDetails, ProofQuery, RecordQuery, StatusRow, StoredCheck, StoredInstance, StoredRecovery,
     TakenShutdownLock, TimedSample, Warning, WriteResult,
 };
 pub use messages::{

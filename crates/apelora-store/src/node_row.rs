@@ -54,6 +54,24 @@ impl Cell {
             .sum()
     }
 
+    /// Returns the value if it is a text.
+    pub fn as_text(&self) -> Option<&str> {
+        if let Self::Text(value) = self { Some(value) } else { None }
+    }
+
+    /// Returns the value if it is a boolean.
+    pub fn as_bool(&self) -> Option<bool> {
+        if let Self::Bool(value) = self { Some(*value) } else { None }
+    }
+
+    pub(crate) fn as_int(&self) -> Option<i64> {
+        if let Self::Int(value) = self { Some(*value) } else { None }
+    }
+
+    pub(crate) fn as_time(&self) -> Option<PrimitiveDateTime> {
+        if let Self::Time(value) = self { Some(*value) } else { None }
+    }
+
     pub(crate) fn into_text(self) -> Option<String> {
         match self {
             Self::Text(text) | Self::Json(text) => Some(text),
@@ -185,34 +203,22 @@ impl NodeRow {
 
     /// Returns the value of `column`, or `None` if it is not text.
     pub fn text(&self, column: NodeColumn) -> Option<&str> {
-        match self.get(column) {
-            Cell::Text(text) => Some(text),
-            _ => None,
-        }
+        self.get(column).as_text()
     }
 
     /// Returns a boolean value.
     pub fn bool(&self, column: NodeColumn) -> Option<bool> {
-        match self.get(column) {
-            Cell::Bool(value) => Some(*value),
-            _ => None,
-        }
+        self.get(column).as_bool()
     }
 
     /// Returns the UTC time in `column`, if it holds one.
     pub fn time(&self, column: NodeColumn) -> Option<PrimitiveDateTime> {
-        match self.get(column) {
-            Cell::Time(at) => Some(*at),
-            _ => None,
-        }
+        self.get(column).as_time()
     }
 
     /// Returns an integer value.
     pub fn int(&self, column: NodeColumn) -> Option<i64> {
-        match self.get(column) {
-            Cell::Int(value) => Some(*value),
-            _ => None,
-        }
+        self.get(column).as_int()
     }
 
     /// Returns the text of a JSON value as stored. It may be invalid JSON if another service wrote it.
@@ -302,6 +308,11 @@ impl NodePatch {
     /// The new value of a column, if the patch sets one.
     pub fn get(&self, column: NodeColumn) -> Option<&Cell> {
         self.cells.iter().find(|(c, _)| *c == column).map(|(_, cell)| cell)
+    }
+
+    /// Returns the text that `column` is set to.
+    pub fn text(&self, column: NodeColumn) -> Option<&str> {
+        self.get(column)?.as_text()
     }
 
     /// The columns and their new values.

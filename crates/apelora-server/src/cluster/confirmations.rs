@@ -14,7 +14,7 @@ use apelora_fencing::ReasonCode;
 use apelora_fencing::ids::{Incarnation, MemberName};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_maintenance::{Authority, NodeFacts, Scope};
-use apelora_store::{OffConfirmation, OperatorWriteError};
+use apelora_store::{MemberFlag, OffConfirmation, OperatorWriteError};
 use axum::extract::Path;
 use http::StatusCode;
 use serde_json::{Map, Value};
@@ -125,11 +125,9 @@ pub(super) async fn end_boot(
     call: AllowedRequest,
     Path(name): Path<String>,
 ) -> Result<Json<BootEnded>, ApiError> {
-    call.request.query().deny_unknown(&[])?;
-    let reason = parse_reason(&parse_body(&call, &["reason"])?)?;
-    let (_, member) = members::find(&call.app, &name).await?;
-    let operator = authority(&call);
-    let ended = call.app.store().end_boot(&member, &operator, &reason, &call.app.stamp()).await;
+    let (member, reason) = member_and_reason(&call, &name).await?;
+    let (operator, stamp) = (authority(&call), call.app.stamp());
+    let ended = call.app.store().clear_flag(MemberFlag::Booting, &member, &operator, &reason, &stamp).await;
     let was_booting = ended.map_err(|error| database_error(&error, &member))?;
     info!(member = ?member.as_str(), user = ?operator.user, was_booting, "a person says that a member does not boot");
     Ok(Json(BootEnded { member: member.to_string(), was_booting }))
@@ -147,11 +145,10 @@ pub(super) async fn dismiss(
     call: AllowedRequest,
     Path(name): Path<String>,
 ) -> Result<Json<Dismissed>, ApiError> {
-    call.request.query().deny_unknown(&[])?;
-    let reason = parse_reason(&parse_body(&call, &["reason"])?)?;
-    let (_, member) = members::find(&call.app, &name).await?;
-    let operator = authority(&call);
-    let dismissed = call.app.store().dismiss_double_run(&member, &operator, &reason, &call.app.stamp()).await;
+    let (member, reason) = member_and_reason(&call, &name).await?;
+    let (operator, stamp) = (authority(&call), call.app.stamp());
+    let dismissed =
+        call.app.store().clear_flag(MemberFlag::DoubleRun, &member, &operator, &reason, &stamp).await;
     let had_finding = dismissed.map_err(|error| database_error(&error, &member))?;
     info!(member = ?member.as_str(), user = ?operator.user, had_finding, "a person says that no instance runs twice");
     Ok(Json(Dismissed { member: member.to_string(), had_finding }))
@@ -199,16 +196,9 @@ pub(super) async fn take_shutdown_lock(
     )
 )]
 pub(super) async fn trust(call: AllowedRequest, Path(name): Path<String>) -> Result<Json<Trusted>, ApiError> {
-    call.request.query().deny_unknown(&[])?;
-    let reason = parse_reason(&parse_body(&call, &["reason"])?)?;
-    let (_, member) = members::find(&call.app, &name).await?;
-    let operator = authority(&call);
-    let was_distrusted = match call
-        .app
-        .store()
-        .trust_bmc(&member, &operator, &reason, &call.app.stamp())
-        .await
-    {
+    let (member, reason) = member_and_reason(&call, &name).await?;
+    let (operator, stamp) = (authority(&call), call.app.stamp());
+    let was_distrusted = match call.app.store().trust_bmc(&member, &operator, &reason, &stamp).await {
         Ok(was_distrusted) => was_distrusted,
         Err(OperatorWriteError::Refused(code)) => {
             let text = format!(
@@ -270,6 +260,13 @@ fn parse_incarnation(body: &Map<String, Value>) -> Result<Incarnation, ApiError>
             "Expected a whole number for incarnation: the one that was shown with the member",
         )
     })
+}
+
+/// Reads a request about the member `name` whose only argument is a reason.
+async fn member_and_reason(call: &AllowedRequest, name: &str) -> Result<(MemberName, String), ApiError> {
+    call.request.query().deny_unknown(&[])?;
+    let reason = parse_reason(&parse_body(call, &["reason"])?)?;
+    Ok((members::find(&call.app, name).await?.1, reason))
 }
 
 /// Reads and validates the `reason` field of the request body.

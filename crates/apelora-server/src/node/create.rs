@@ -104,7 +104,7 @@ fn is_set(name: &str, value: &Value) -> bool {
 impl NewNode {
     /// Returns the uuid, if the client chose one.
     pub(crate) fn uuid(&self) -> Option<&str> {
-        state_rules::cell_text(self.provided.get(NodeColumn::Uuid))
+        self.provided.text(NodeColumn::Uuid)
     }
 
     /// Returns all columns of the new node: the client's values, and defaults for the rest.
@@ -117,7 +117,7 @@ impl NewNode {
         owner: Option<String>,
         parent: Option<String>,
     ) -> Result<NodePatch, ApiError> {
-        let text = |column| state_rules::cell_text(self.provided.get(column)).unwrap_or_default();
+        let text = |column| self.provided.text(column).unwrap_or_default();
         let driver = state_rules::find_driver(text(NodeColumn::Driver), text(NodeColumn::ConductorGroup))?;
         let mut node = NodePatch::new();
         for field in FIELDS {

@@ -160,7 +160,7 @@ pub(crate) fn complete_update(
 ) -> Result<(), ApiError> {
     check_protection(row, changes)?;
     check_retirement(row, changes)?;
-    let new_instance = cell_text(changes.get(NodeColumn::InstanceUuid));
+    let new_instance = changes.text(NodeColumn::InstanceUuid);
     if let (Some(new), Some(old)) = (new_instance, row.text(NodeColumn::InstanceUuid))
         && new != old
     {
@@ -170,7 +170,7 @@ pub(crate) fn complete_update(
 }
 
 fn check_protection(row: &NodeRow, changes: &mut NodePatch) -> Result<(), ApiError> {
-    let new = cell_bool(changes.get(NodeColumn::Protected));
+    let new = changes.get(NodeColumn::Protected).and_then(Cell::as_bool);
     match new {
         Some(true) => {
             let state = row.text(NodeColumn::ProvisionState).unwrap_or_default();
@@ -186,7 +186,7 @@ fn check_protection(row: &NodeRow, changes: &mut NodePatch) -> Result<(), ApiErr
         None => {}
     }
     let protected = new.or(row.bool(NodeColumn::Protected)).unwrap_or(false);
-    if !protected && cell_text(changes.get(NodeColumn::ProtectedReason)).is_some_and(|r| !r.is_empty()) {
+    if !protected && changes.text(NodeColumn::ProtectedReason).is_some_and(|r| !r.is_empty()) {
         return Err(ApiError::bad_request(
             "The protected_reason field can only be set when protected is True",
         ));
@@ -195,7 +195,7 @@ fn check_protection(row: &NodeRow, changes: &mut NodePatch) -> Result<(), ApiErr
 }
 
 fn check_retirement(row: &NodeRow, changes: &mut NodePatch) -> Result<(), ApiError> {
-    let new = cell_bool(changes.get(NodeColumn::Retired));
+    let new = changes.get(NodeColumn::Retired).and_then(Cell::as_bool);
     match new {
         Some(true) if row.text(NodeColumn::ProvisionState) == Some("available") => {
             return Err(ApiError::conflict(format!(
@@ -208,7 +208,7 @@ fn check_retirement(row: &NodeRow, changes: &mut NodePatch) -> Result<(), ApiErr
         _ => {}
     }
     let retired = new.or(row.bool(NodeColumn::Retired)).unwrap_or(false);
-    if !retired && cell_text(changes.get(NodeColumn::RetiredReason)).is_some_and(|r| !r.is_empty()) {
+    if !retired && changes.text(NodeColumn::RetiredReason).is_some_and(|r| !r.is_empty()) {
         return Err(ApiError::bad_request("The retired_reason field can only be set when retired is True"));
     }
     Ok(())
@@ -237,15 +237,15 @@ fn complete_hardware(row: &NodeRow, changes: &mut NodePatch, reset_interfaces: b
     }
     let group = match changes.get(NodeColumn::ConductorGroup) {
         None => row.text(NodeColumn::ConductorGroup),
-        cell => cell_text(cell),
+        Some(cell) => cell.as_text(),
     };
-    let name = cell_text(changes.get(NodeColumn::Driver)).or(row.text(NodeColumn::Driver));
+    let name = changes.text(NodeColumn::Driver).or(row.text(NodeColumn::Driver));
     let driver = find_driver(name.unwrap_or_default(), group.unwrap_or_default())?;
     let new_driver = changes.get(NodeColumn::Driver).is_some();
     for interface in driver.interfaces {
         let new_cell = changes.get(interface.column);
         let value = match new_cell {
-            Some(cell) => cell_text(Some(cell)),
+            Some(cell) => cell.as_text(),
             None if reset_interfaces => None,
             None => row.text(interface.column),
         };
@@ -307,18 +307,4 @@ fn in_maintenance(row: &NodeRow) -> bool {
 
 fn uuid(row: &NodeRow) -> &str {
     row.text(NodeColumn::Uuid).unwrap_or_default()
-}
-
-pub(super) fn cell_text(cell: Option<&Cell>) -> Option<&str> {
-    match cell {
-        Some(Cell::Text(text)) => Some(text),
-        _ => None,
-    }
-}
-
-fn cell_bool(cell: Option<&Cell>) -> Option<bool> {
-    match cell {
-        Some(Cell::Bool(value)) => Some(*value),
-        _ => None,
-    }
 }

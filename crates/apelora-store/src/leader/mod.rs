@@ -64,7 +64,7 @@ use crate::{Store, StoreError};
 pub use config::LeaderConfig;
 pub use member_node::MemberNode;
 pub use node_creation::CreatedNode;
-pub use operator_writes::{ConfirmedOff, OffConfirmation, OperatorWriteError};
+pub use operator_writes::{ConfirmedOff, MemberFlag, OffConfirmation, OperatorWriteError};
 pub use outages::{OpenOutages, TimedSample};
 pub use row_types::{
     EvidenceRow, FenceRecord, LeaseState, MemberDetails, PastState, ProofDetails, ProofQuery, RecordQuery,

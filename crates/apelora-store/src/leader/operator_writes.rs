@@ -135,45 +135,21 @@ impl Store {
         reason: &'a str,
         stamp: &'a Stamp,
     ) -> BoxFuture<'a, Result<bool, OperatorWriteError>> {
-        Box::pin(async move {
-            let block = MemberFlag::Distrusted;
-            let mut write =
-                ClearBlock { block, member, actor, reason, stamp, clock_offset: self.clock_offset() };
-            Ok(self.transact(&mut write).await?)
-        })
+        self.clear_flag(MemberFlag::Distrusted, member, actor, reason, stamp)
     }
 
-    /// Records that a member is hung rather than booting, so that it may be switched off.
-    ///
-    /// Also ends the member's shutdown lock. Returns whether the member had such a lock or had been marked as
-    /// booting. Do not reuse `stamp` for another change.
-    pub fn end_boot<'a>(
-        &'a self,
-        member: &'a MemberName,
-        actor: &'a Authority,
-        reason: &'a str,
-        stamp: &'a Stamp,
-    ) -> BoxFuture<'a, Result<bool, OperatorWriteError>> {
-        Box::pin(async move {
-            let block = MemberFlag::Booting;
-            let mut write =
-                ClearBlock { block, member, actor, reason, stamp, clock_offset: self.clock_offset() };
-            Ok(self.transact(&mut write).await?)
-        })
-    }
-
-    /// Dismisses the finding that a member may run instances twice. Returns whether there was one.
+    /// Clears a member's flag on a person's word. Returns whether it was set.
     ///
     /// Do not reuse `stamp` for another change.
-    pub fn dismiss_double_run<'a>(
+    pub fn clear_flag<'a>(
         &'a self,
+        block: MemberFlag,
         member: &'a MemberName,
         actor: &'a Authority,
         reason: &'a str,
         stamp: &'a Stamp,
     ) -> BoxFuture<'a, Result<bool, OperatorWriteError>> {
         Box::pin(async move {
-            let block = MemberFlag::DoubleRun;
             let mut write =
                 ClearBlock { block, member, actor, reason, stamp, clock_offset: self.clock_offset() };
             Ok(self.transact(&mut write).await?)
@@ -357,10 +333,10 @@ impl RetryableWrite for StoreConfirmation<'_> {
 
 /// A state of a member that an operator can clear.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum MemberFlag {
+pub enum MemberFlag {
     /// The member's BMC is distrusted.
     Distrusted,
-    /// The member may be booting.
+    /// The member may be booting, or has a shutdown lock. Once that is cleared, it may be switched off.
     Booting,
     /// The member may run instances a second time.
     DoubleRun,

@@ -56,10 +56,7 @@ impl RowReader {
     }
 
     pub(crate) fn opt_int(&mut self) -> Option<i64> {
-        match self.next() {
-            Cell::Int(value) => Some(value),
-            _ => None,
-        }
+        self.next().as_int()
     }
 
     pub(crate) fn int(&mut self) -> Result<i64, DbError> {
@@ -78,10 +75,7 @@ impl RowReader {
     }
 
     pub(crate) fn opt_bool(&mut self) -> Option<bool> {
-        match self.next() {
-            Cell::Bool(value) => Some(value),
-            _ => None,
-        }
+        self.next().as_bool()
     }
 
     pub(crate) fn bool(&mut self) -> bool {
@@ -89,10 +83,7 @@ impl RowReader {
     }
 
     pub(crate) fn opt_time(&mut self) -> Option<PrimitiveDateTime> {
-        match self.next() {
-            Cell::Time(at) => Some(at),
-            _ => None,
-        }
+        self.next().as_time()
     }
 
     pub(crate) fn time(&mut self) -> Result<PrimitiveDateTime, DbError> {

@@ -3,7 +3,7 @@
 use apelora_fencing::stored_rows::{DoubleRun, MemberRow};
 use apelora_fencing::write::CommitError;
 use apelora_fencing::{Incarnation, MemberName, ReasonCode, Write};
-use apelora_store::Store;
+use apelora_store::{MemberFlag, Store};
 
 use super::rig::{away, commit, config, lead, online, secs, watched};
 use crate::lab::{on_every_engine, stamp, system};
@@ -35,7 +35,8 @@ async fn a_finding_ends_by_a_dismissal_a_boot_or_a_proof() {
             "{found:?}"
         );
         for had_finding in [true, false] {
-            let dismissed = store.dismiss_double_run(&"a".into(), &system(), "no process", &stamp()).await;
+            let dismissed =
+                store.clear_flag(MemberFlag::DoubleRun, &"a".into(), &system(), "no process", &stamp()).await;
             assert_eq!(dismissed.unwrap(), had_finding);
             // The leader repeats its write until it has read the result.
             commit(&leader, checked(1, true)).await;

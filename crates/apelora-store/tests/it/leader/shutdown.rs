@@ -8,7 +8,7 @@ use apelora_fencing::stored_rows::MemberRow;
 use apelora_fencing::write::CommitError;
 use apelora_fencing::{ReasonCode, Write};
 use apelora_maintenance::{Entry, Operation};
-use apelora_store::{LeaderHandle, NodePatch, Store};
+use apelora_store::{LeaderHandle, MemberFlag, NodePatch, Store};
 
 use super::permits::request;
 use super::rig::{commit, config, fail_member, intent, lead, online, record_id, secs, unsuccessful};
@@ -104,7 +104,12 @@ async fn a_shutdown_lock_refuses_a_power_off_and_is_renewed_with_or_without_a_no
             assert_eq!((locks(&store).await, entries(&store, &node).await), ((false, false), vec![]));
 
             take(&store, "a").await;
-            assert!(store.end_boot(&"a".into(), &system(), "it hangs", &stamp()).await.unwrap());
+            assert!(
+                store
+                    .clear_flag(MemberFlag::Booting, &"a".into(), &system(), "it hangs", &stamp())
+                    .await
+                    .unwrap()
+            );
             commit(&leader, Write::Intent(intent("a", 1, record_id()))).await;
         })
         .await;
