@@ -11,14 +11,14 @@ use apelora_fencing::proof_kind::NetworkLeaseRule;
 use apelora_fencing::reason::ReasonKind;
 use apelora_fencing::restart_plan::StayReason;
 use apelora_fencing::status::MapCondition;
-use apelora_fencing::{MemberName, ProofKind, ReasonCode};
+use apelora_fencing::{MemberName, ProofKind, ReasonCode, Way};
 use apelora_lease::roster::peers_for_proof;
 
 use crate::bmc_maps::ALIGN_COMMAND;
 use crate::facts::{CurrentPass, Facts, Server};
 use crate::findings::{Draft, finding};
 use crate::instances::Placed;
-use crate::succession::{self, LocatedWorker, Way};
+use crate::succession::{self, LocatedWorker};
 use crate::text::{Names, group};
 use crate::{hosts, valves, ways};
 
@@ -132,10 +132,10 @@ fn of_running_server(
         forecast.refusals.iter().map(|reason| reason.known().map_or(Cause::OtherVersion, Cause::Refused));
     let mut causes: Vec<_> = refusals.collect();
     let successor = |way| match leader {
-        Some(leader) => succession::obstacle(server.name, leader, workers, way),
+        Some(leader) => succession::obstacle(server.name, leader, workers, (way, witnesses)),
         None => Some(Cause::LeaderChanges),
     };
-    causes.extend(successor(Way::Bmc));
+    causes.extend(successor(Way::PowerOff));
     let mut stays: BTreeMap<StayReason, Names> = BTreeMap::new();
     for instance in
         placed.iter().filter(|instance| instance.member == server.name && !instance.is_immovable())
@@ -162,7 +162,7 @@ fn of_running_server(
     let by_bmc = Protection { causes, proofs, spare: Vec::new() };
     let Some(lease) = &server.network_lease else { return by_bmc };
     let own = placed.iter().filter(|instance| instance.member == server.name);
-    ways::weigh(by_bmc, (forecast, lease), successor(Way::Agents(witnesses)), own)
+    ways::weigh(by_bmc, (forecast, lease), successor(Way::Bar), own)
 }
 
 /// Returns one finding for each cause, with all the members that have it.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use apelora_api::Activity;
-use apelora_fencing::MemberName;
 use apelora_fencing::worker_report::{Host, WorkerReport};
+use apelora_fencing::{MemberName, Way};
 
 use crate::instances::{Placed, has_activity};
 use crate::protection::Cause;
@@ -29,15 +29,6 @@ impl<'a> LocatedWorker<'a> {
     }
 }
 
-/// What the next leader needs for a proof.
-#[derive(Clone, Copy)]
-pub(crate) enum Way {
-    /// The member's BMC, if the present leader has it.
-    Bmc,
-    /// Answers from this many of the other members' agents.
-    Agents(usize),
-}
-
 /// Returns why no able worker would lead if `member` failed now; `None` if one would.
 ///
 /// Any surviving worker can win the leader lease, so all of them must be able to go the `way`.
@@ -45,7 +36,7 @@ pub(crate) fn obstacle(
     member: &MemberName,
     leader: &LocatedWorker<'_>,
     workers: &[LocatedWorker<'_>],
-    way: Way,
+    (way, witnesses): (Way, usize),
 ) -> Option<Cause> {
     // Workers that reach one database by different ways may disagree. One that finds it on the member is enough.
     let is_database_lost = workers.iter().any(|worker| worker.database_hosts.contains(member));
@@ -63,11 +54,11 @@ pub(crate) fn obstacle(
         () if report.refuses_certificate => Some(Cause::SuccessorLacksCertificate(report.host.name.clone())),
         () if !report.reads_cluster => Some(Cause::SuccessorLacksCluster(report.host.name.clone())),
         () => match way {
-            Way::Bmc => (leader.report.bmcs.contains(member) && !report.bmcs.contains(member))
+            Way::PowerOff => (leader.report.bmcs.contains(member) && !report.bmcs.contains(member))
                 .then(|| Cause::SuccessorLacksBmc(report.host.name.clone())),
-            Way::Agents(needed) => {
+            Way::Bar => {
                 let peers = report.agents.iter().flatten().filter(|peer| *peer != member);
-                (peers.count() < needed).then(|| Cause::SuccessorLacksAgents(report.host.name.clone()))
+                (peers.count() < witnesses).then(|| Cause::SuccessorLacksAgents(report.host.name.clone()))
             }
         },
     };
