@@ -56,9 +56,17 @@ impl NetworkLease {
         self.reboots_within_secs.is_some() || self.is_reboot_postponed
     }
 
-    /// Decodes [`Self::clause`]. Agents and leaders of all versions send the remedy after its first semicolon.
+    /// Why it is not armed, and what a person can do.
     pub fn cause_and_remedy(&self) -> (&str, Option<&str>) {
-        self.clause.split_once("; ").map_or((&self.clause, None), |(cause, remedy)| (cause, Some(remedy)))
+        match self.unarmed.as_ref().and_then(OpenEnum::known) {
+            // An agent's datagram has one text for both, with this separator.
+            Some(Unarmed::Hindered) => {
+                let (cause, remedy) = self.clause.split_once("; ").unzip();
+                (cause.unwrap_or(&self.clause), remedy)
+            }
+            Some(Unarmed::NotAsked) | None => (&self.clause, None),
+            Some(why) => (why.cause(), why.remedy()),
+        }
     }
 
     /// What is known if the leader's report is outdated.

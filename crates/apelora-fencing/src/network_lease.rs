@@ -191,27 +191,22 @@ pub enum Unarmed {
 
 impl Unarmed {
     /// The cause as a clause, with its remedy.
-    pub const fn clause(self) -> &'static str {
+    pub fn clause(self) -> String {
+        self.remedy().map_or(self.cause().to_owned(), |remedy| format!("{}; {remedy}", self.cause()))
+    }
+
+    /// The cause as a clause.
+    pub const fn cause(self) -> &'static str {
         match self {
             Self::NotAsked => "the agents have not been asked yet",
-            Self::NotInRoster => {
-                "it takes no part in the network lease; run `apelora network-lease enable` again"
-            }
+            Self::NotInRoster => "it takes no part in the network lease",
             Self::Barred => "its boot is barred, so it sends nothing until it has rebooted",
-            Self::OutlivedBar => "it runs without a valve, although the others have barred it; reboot it",
+            Self::OutlivedBar => "it runs without a valve, although the others have barred it",
             Self::AgentJustSilent => "its agent has just stopped answering",
-            Self::AgentSilent => {
-                "its agent does not answer; see `systemctl status apelora-lease` there, and open the agents' UDP port"
-            }
-            Self::Closed => {
-                "it has no lease, so its instances are cut off; look at the agents and at their UDP port"
-            }
-            Self::RosterChanging => {
-                "the roster is being changed; if that was interrupted, run `apelora network-lease enable` again"
-            }
-            Self::OlderProgram => {
-                "a worker or a server is too old for the network lease; upgrade and restart it"
-            }
+            Self::AgentSilent => "its agent does not answer",
+            Self::Closed => "it has no lease, so its instances are cut off",
+            Self::RosterChanging => "the roster is being changed",
+            Self::OlderProgram => "a worker or a server is too old for the network lease",
             Self::DryRun => "it is released, because Apelora is in a dry run",
             Self::PowerLocked => "it is released, because it must not be switched off",
             Self::PeersLocked => {
@@ -222,13 +217,23 @@ impl Unarmed {
                 "it is released, because its instances are not on Ceph, or have devices that send past the valve"
             }
             Self::Hindered => "a condition on its host does not hold",
-            Self::TooFewPeers => {
-                "too few other members answer its agent; look at their agents and at the agents' UDP port"
-            }
-            Self::RosterOutdated => {
-                "the roster names a server that was removed or reinstalled; run `apelora network-lease enable` again"
-            }
+            Self::TooFewPeers => "too few other members answer its agent",
+            Self::RosterOutdated => "the roster names a server that was removed or reinstalled",
             Self::Arming => "it is about to arm",
         }
+    }
+
+    /// What a person can do, as a clause.
+    pub const fn remedy(self) -> Option<&'static str> {
+        Some(match self {
+            Self::NotInRoster | Self::RosterOutdated => "run `apelora network-lease enable` again",
+            Self::OutlivedBar => "reboot it",
+            Self::AgentSilent => "see `systemctl status apelora-lease` there, and open the agents' UDP port",
+            Self::Closed => "look at the agents and at their UDP port",
+            Self::RosterChanging => "if that was interrupted, run `apelora network-lease enable` again",
+            Self::OlderProgram => "upgrade and restart it",
+            Self::TooFewPeers => "look at their agents and at the agents' UDP port",
+            _ => return None,
+        })
     }
 }

@@ -55,7 +55,7 @@ impl Supervisor {
             (Some(Unarmed::Hindered), Some(hindrance), _) => {
                 apelora_fencing::foreign_text::quotable(hindrance)
             }
-            (Some(unarmed), ..) => unarmed.clause().to_owned(),
+            (Some(unarmed), ..) => unarmed.clause(),
         };
         let has_no_valve = report.is_some_and(Report::stays_released);
         let unheard = round.into_iter().flat_map(|round| round.unheard_by(name)).map(MemberName::from);

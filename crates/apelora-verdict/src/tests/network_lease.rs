@@ -39,7 +39,7 @@ impl Cluster {
         }
         let lease = self.lease(name);
         (lease.valve, lease.unarmed) = (valve.map(Into::into), Some(OpenEnum::Known(why)));
-        lease.clause = why.clause().to_owned();
+        lease.clause = why.clause();
     }
 
     fn break_bmc(&mut self, name: &str) {
