@@ -5,6 +5,7 @@ mod common_args;
 #[cfg(feature = "demo")]
 mod demo;
 mod examples;
+mod flags;
 mod galera;
 mod groups;
 mod hosts;
@@ -25,9 +26,12 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 pub(crate) use audit::{AuditCommand, AuditListArgs, AuditOutputFormat};
-pub(crate) use common_args::{ClientArgs, CommonArgs, ConfigArgs, DbArgs, OutputArgs};
+pub(crate) use common_args::{
+    ClientArgs, CommonArgs, ConfigArgs, DbArgs, OutputArgs, Sources, load_installed,
+};
 #[cfg(feature = "demo")]
 pub(crate) use demo::{DemoArgs, DemoCommand, DemoMemberArgs};
+pub(crate) use flags::Flags;
 pub(crate) use galera::GaleraCommand;
 pub(crate) use hosts::{ConfigCommand, HostCommand, HttpsCommand};
 pub(crate) use incident::{AvailabilityArgs, IncidentCommand, IncidentFormat};

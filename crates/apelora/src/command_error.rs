@@ -1,8 +1,7 @@
-//! Errors of commands, and their exit codes.
+//! Errors of commands and of the agent.
 
 use std::error::Error;
 use std::fmt::Display;
-use std::process::ExitCode;
 
 use apelora_client::{ClientError, DEFAULT_ENDPOINT, Refusal};
 use apelora_http::{Cause, HttpError};
@@ -47,15 +46,6 @@ impl CommandError {
     /// Creates the failure for an invalid option or setting.
     pub(crate) fn usage(message: impl Display) -> Self {
         Self::Usage(UsageError::new(message))
-    }
-
-    /// Returns the exit code.
-    pub(crate) fn exit_code(&self) -> ExitCode {
-        match self {
-            Self::Usage(_) => ExitCode::from(2),
-            Self::Exit(code) => ExitCode::from(*code),
-            Self::Failed(_) | Self::AlreadyReported | Self::OutputClosed => ExitCode::FAILURE,
-        }
     }
 }
 

@@ -4,22 +4,16 @@ use apelora_maintenance::json::{format_short, parse_iso, parse_zoned};
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
-use time::{Duration, OffsetDateTime, PrimitiveDateTime};
+use time::{OffsetDateTime, PrimitiveDateTime};
 
 pub(crate) use self::period::Period;
+use crate::config::parse_duration;
 
 mod period;
 
 const FORMS: &str = "give a time such as 22:00, \"Sat 22:00\", \"tomorrow 06:00\" or \"2026-11-30 16:00\", a duration such as \
                      2h, or ISO 8601 such as 2026-11-30T16:00:00Z. A zone is UTC or a name such as Asia/Kolkata, not an \
                      abbreviation";
-const UNITS: [(&[&str], i64); 5] = [
-    (&["s", "sec", "secs", "second", "seconds"], 1),
-    (&["m", "min", "mins", "minute", "minutes"], 60),
-    (&["h", "hr", "hrs", "hour", "hours"], 3_600),
-    (&["d", "day", "days"], 86_400),
-    (&["w", "week", "weeks"], 7 * 86_400),
-];
 const WEEKDAYS: [&str; 7] = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 
 /// What a typed time is relative to.
@@ -114,29 +108,6 @@ impl TimeContext {
             None => Ok(None),
         }
     }
-}
-
-/// Parses a duration such as `90d`, `1h30m`, `1.5 hours` or `PT2H`, in whole seconds. A day has 24 hours.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let total = || {
-        let iso = text.trim().strip_prefix("PT");
-        let (mut rest, mut seconds) = (iso.unwrap_or(text.trim()), None::<i64>);
-        while !rest.is_empty() {
-            let (number, tail) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
-            let (unit, tail) = tail.split_at(tail.find(|c: char| c.is_ascii_digit()).unwrap_or(tail.len()));
-            // `2M` often means months.
-            let unit = Some(unit.trim()).filter(|unit| *unit != "M" || iso.is_some())?.to_lowercase();
-            let (_, factor) = UNITS.iter().find(|(names, _)| names.contains(&unit.as_str()))?;
-            // `1.500s` could have a thousands separator.
-            let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-            let scale = *[1, 10, 100].get(fraction.len())?;
-            let part = format!("{whole}{fraction}").parse::<i64>().ok()?.checked_mul(*factor)?;
-            seconds = Some(seconds.unwrap_or(0).checked_add((part % scale == 0).then_some(part / scale)?)?);
-            rest = tail;
-        }
-        seconds
-    };
-    total().map(Duration::seconds).ok_or_else(|| "give a duration such as 90d, 12h or 1h30m".to_owned())
 }
 
 /// Formats a time of the API for a sentence. Any other text is returned as it is.

@@ -1,13 +1,10 @@
 //! Logging to standard error.
 
-mod filter;
-
 use std::io::{self, IsTerminal as _};
 
-pub(crate) use filter::Filter;
 use tracing_subscriber::EnvFilter;
 
-use crate::config::{LogFormat, LogSettings, Provenance};
+use crate::config::{Filter, LogFormat, LogSettings, Provenance};
 
 /// Log targets of earlier releases, and the modules that write their lines now.
 const FORMER_TARGETS: &[(&str, &str)] = &[

@@ -32,6 +32,8 @@ mod table;
 
 use std::process::ExitCode;
 
+use command_error::CommandError;
+
 /// A page of nodes is thousands of small strings, on which the C library's allocator spends a sixth of a request.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -42,7 +44,11 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             output::print_error(&failure);
-            failure.exit_code()
+            match failure {
+                CommandError::Usage(_) => ExitCode::from(2),
+                CommandError::Exit(code) => ExitCode::from(code),
+                _ => ExitCode::FAILURE,
+            }
         }
     }
 }

@@ -16,6 +16,6 @@ pub(crate) fn shutdown_signal() -> io::Result<impl Future<Output = ()> + Send + 
             _ = terminate.recv() => "SIGTERM",
             _ = interrupt.recv() => "SIGINT",
         };
-        tracing::info!(signal = name, "asked to stop");
+        tracing::info!(target: "apelora::signals", signal = name, "asked to stop");
     })
 }

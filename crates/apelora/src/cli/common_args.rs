@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use super::Flags;
 use crate::config::{
-    ClientSettings, Configuration, DatabaseOptions, EnvVars, Flags, Loaded, Provenance, Sources, UsageError,
-    load, load_for_database, load_installed, load_with_account,
+    self, ClientSettings, Configuration, DatabaseOptions, EnvVars, Loaded, Provenance, UsageError,
 };
-use crate::output::Format;
+use crate::output::{Format, print_message};
 
 /// The settings of a command.
 #[derive(Debug, Args)]
@@ -26,30 +26,53 @@ impl<C: Configuration> ConfigArgs<C> {
     /// # Errors
     /// Fails on the first setting that is unknown, out of range or in conflict with another.
     pub(crate) fn load(self, environment: EnvVars) -> Result<(C, Provenance), UsageError> {
-        load_installed(self.sources(environment))
-            .map(|Loaded { config, provenance, .. }| (config, provenance))
+        self.load_installed(environment).map(|loaded| (loaded.config, loaded.provenance))
     }
 
-    /// Loads the configuration of a command that works on the database. See [`load_for_database`].
+    /// Like [`Self::load`], and also returns the service's user.
+    pub(crate) fn load_installed(self, environment: EnvVars) -> Result<Loaded<C>, UsageError> {
+        config::load_installed(self.sources(environment), print_message)
+    }
+
+    /// Loads the configuration of a command that works on the database. From here on, root is the service's user.
+    ///
+    /// Call it before any thread is started.
     pub(crate) fn load_for_database(self, environment: EnvVars) -> Result<(C, Provenance), UsageError> {
-        load_for_database(self.sources(environment))
+        let Loaded { config, provenance, account } = self.load_with_account(environment)?;
+        account.map_or(Ok(()), |account| account.enter()).map_err(UsageError::new)?;
+        Ok((config, provenance))
     }
 
     /// Like [`Self::load_for_database`], but leaves it to the command to become the service's user.
     pub(crate) fn load_with_account(self, environment: EnvVars) -> Result<Loaded<C>, UsageError> {
-        load_with_account(self.sources(environment))
+        config::load_with_account(self.sources(environment), print_message)
     }
 
     /// Loads the configuration of the server or the worker. Whoever names the file has also chosen the user and the
     /// environment.
     pub(crate) fn load_for_service(self, environment: EnvVars) -> Result<(C, Provenance), UsageError> {
-        let sources = self.sources(environment);
-        if sources.named_file().is_some() { load(&sources) } else { load_for_database(sources) }
+        let sources = self.sources(environment.clone());
+        if sources.named_file().is_some() {
+            config::load(&sources)
+        } else {
+            self.load_for_database(environment)
+        }
     }
 
-    pub(crate) fn sources(self, environment: EnvVars) -> Sources<C> {
-        Sources { file: self.config, environment, flags: self.settings }
+    fn sources(&self, environment: EnvVars) -> config::Sources {
+        config::Sources { file: self.config.clone(), environment, flags: self.settings.values.clone() }
     }
+}
+
+/// The sources of a command's second group of settings.
+pub(crate) struct Sources<C> {
+    pub(crate) file: Option<PathBuf>,
+    pub(crate) environment: EnvVars,
+    pub(crate) flags: Flags<C>,
+}
+
+pub(crate) fn load_installed<C: Configuration>(sources: Sources<C>) -> Result<Loaded<C>, UsageError> {
+    ConfigArgs { config: sources.file, settings: sources.flags }.load_installed(sources.environment)
 }
 
 /// The settings and the output format of a command.

@@ -3,9 +3,10 @@
 use apelora_worker::IncusConfig;
 use clap::{Args, Subcommand};
 
+use super::Flags;
 use super::common_args::ClientArgs;
 use super::worker::{BmcAddArgs, BmcCertificateArgs, BmcCheckArgs, BmcMapArgs};
-use crate::config::{DatabaseOptions, Flags};
+use crate::config::DatabaseOptions;
 
 /// Show the cluster's members, lock them for planned work, and confirm that one is off.
 #[derive(Debug, Subcommand)]

@@ -10,7 +10,7 @@ use time::Duration;
 use uuid::Uuid;
 
 use super::ClientArgs;
-use crate::human_time::parse_duration;
+use crate::config::parse_duration;
 
 /// Manage nodes and their maintenance.
 #[derive(Debug, Subcommand)]

@@ -1,7 +1,7 @@
 //! `apelora agent`: hands the configuration to the other hosts, and installs theirs.
 
 use crate::command_error::CommandError;
-use crate::config::{self, EnvVars, Flags, Installation, LogSettings, Sources};
+use crate::config::{self, EnvVars, Installation, LogSettings, Sources};
 use crate::local::files::Files;
 use crate::local::settings::NAMES;
 use crate::{logging, sharing};
@@ -9,11 +9,7 @@ use crate::{logging, sharing};
 pub(super) fn run(environment: EnvVars) -> Result<(), CommandError> {
     let files = Files::open(Installation::new(&environment))?;
     let load = |file| {
-        config::load::<LogSettings>(&Sources {
-            file,
-            environment: environment.clone(),
-            flags: Flags::new(Vec::new()),
-        })
+        config::load::<LogSettings>(&Sources { file, environment: environment.clone(), flags: Vec::new() })
     };
     // With a mistake in the file, the agent still reports that.
     let (log, _) = load(Some(files.installation.file(NAMES[0]))).or_else(|_| load(None))?;

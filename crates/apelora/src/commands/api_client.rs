@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::cli::ClientArgs;
 use crate::command_error::CommandError;
 use crate::config::{ClientUser, EnvVars};
-use crate::output::{Format, print};
+use crate::output::{Format, print, print_message};
 use crate::printable::printable;
 use crate::system::single_thread_runtime;
 
@@ -23,7 +23,7 @@ pub(super) fn configure(
 ) -> Result<(ClientConfig, Format), CommandError> {
     let variables = environment.clone();
     let (settings, _) = common.config.load(environment)?;
-    Ok((ClientUser::config_or_cloud(&variables, settings)?, common.output.format))
+    Ok((ClientUser::config_or_cloud(&variables, settings, print_message)?, common.output.format))
 }
 
 /// Runs client requests to completion, blocking the current thread.

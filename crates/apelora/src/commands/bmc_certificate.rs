@@ -95,7 +95,7 @@ pub(super) fn run(args: BmcCertificateArgs, environment: &EnvVars) -> Result<(),
 fn check_command(member: &str, args: &ConfigArgs<BmcCheckOptions>) -> String {
     let mut words = vec![format!("apelora bmc check {}", shell_quote(member))];
     words.extend(args.config.iter().map(|file| format!("--config {}", shell_quote(&file.to_string_lossy()))));
-    for (setting, value) in args.settings.values() {
+    for (setting, value) in &args.settings.values {
         words.push(format!("--{} {}", setting.flag(), shell_quote(value)));
     }
     words.join(" ")
@@ -235,7 +235,8 @@ fn write_pin(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{BmcSettings, Flags};
+    use crate::cli::Flags;
+    use crate::config::BmcSettings;
 
     #[test]
     fn the_suggested_check_reads_the_same_map() {

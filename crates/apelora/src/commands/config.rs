@@ -13,6 +13,7 @@ use crate::command_error::CommandError;
 use crate::config::{self, EnvVars, Installation, SettingSpec};
 use crate::file_update::SIZE_MAX;
 use crate::local::files::{Files, Readers, at};
+use crate::local::join_file::refresh_join_file;
 use crate::local::programs;
 use crate::local::settings::{DATABASE_URL, NAMES, OWN_SETTINGS, Settings, variable_name};
 use crate::local::snapshot::{Snapshot, path_of};
@@ -146,7 +147,7 @@ fn set(
     files.change_settings(|settings| settings.clone_from(&after))?;
     let edits = Edits::from([(Key::Setting(name.to_owned()), None)]);
     readers_of(&edits, &after, files).into_iter().try_for_each(programs::renew)?;
-    setup::refresh_join_file(&files.installation.file(""), environment)?;
+    refresh_join_file(&files.installation.file(""), environment)?;
     print_line(&format!("{name} is changed on this host."))
 }
 

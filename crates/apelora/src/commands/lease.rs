@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::{server, worker};
 use crate::cli::{CommonArgs, LeaseCommand};
 use crate::command_error::CommandError;
-use crate::config::{DatabaseSettings, EnvVars, LeaseCheckOptions, Loaded, load_installed};
+use crate::config::{DatabaseSettings, EnvVars, LeaseCheckOptions, Loaded};
 use crate::output::{print, print_message, terminal_width};
 use crate::printable::printable;
 use crate::table::{Fit, Table};
@@ -31,7 +31,7 @@ pub(super) fn run(command: LeaseCommand, environment: EnvVars) -> Result<(), Com
 
 fn check(args: CommonArgs<LeaseCheckOptions>, environment: EnvVars) -> Result<(), CommandError> {
     let format = args.output.format;
-    let Loaded { config, account, .. } = load_installed(args.config.sources(environment))?;
+    let Loaded { config, account, .. } = args.config.load_installed(environment)?;
     logging::init(&config.log);
     let hosts = worker::lease_hosts(config.leases.sanlock_hosts.as_deref())?;
     let runtime = system::single_thread_runtime()?;

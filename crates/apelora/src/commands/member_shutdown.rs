@@ -12,13 +12,12 @@ use apelora_store::{Engine, Store};
 use serde_json::json;
 
 use super::api_client;
-use crate::cli::{ClientArgs, ShutdownLockArgs};
+use crate::cli::{ClientArgs, ConfigArgs, ShutdownLockArgs};
 use crate::command_error::CommandError;
-use crate::config::{
-    ClientUser, DatabaseOptions, DatabaseSettings, EnvVars, Installation, Loaded, Sources, load_installed,
-};
+use crate::config::{ClientUser, DatabaseOptions, DatabaseSettings, EnvVars, Installation, Loaded};
 use crate::local::files::Files;
 use crate::output::Format;
+use crate::sharing::agent::SHUTDOWN_ACTOR;
 use crate::sharing::link::Agents;
 use crate::sharing::protocol::Request;
 use crate::sharing::state::{Installed, State};
@@ -26,8 +25,6 @@ use crate::system;
 
 /// Time limit of the whole command. The host's shutdown waits for it.
 const TIME_LIMIT: Duration = Duration::from_secs(4);
-/// The actor in the audit trail if the command writes to the database itself.
-pub(crate) const ACTOR: &str = "system:shutdown";
 
 /// How the member is found.
 enum Target {
@@ -66,8 +63,9 @@ pub(super) fn run(args: ShutdownLockArgs, environment: EnvVars) -> Result<(), Co
         let lock = Agents::new(&files, &joined)?.ask(&Request::ShutdownLock, &[], TIME_LIMIT / 2)?;
         return print_lock(output.format, lock, &joined.name);
     }
-    let sources = Sources { file: config.config.clone(), environment: environment.clone(), flags: database };
-    let Loaded { config: DatabaseOptions { database, .. }, account, .. } = load_installed(sources)?;
+    let direct = ConfigArgs { config: config.config.clone(), settings: database };
+    let Loaded { config: DatabaseOptions { database, .. }, account, .. } =
+        direct.load_installed(environment.clone())?;
     let user = ClientUser::read(&environment)?;
     let (settings, _) = config.load(environment)?;
     let client_config = user.config(settings);
@@ -134,7 +132,9 @@ async fn lock_in_database(
     let members: Vec<_> = stored.into_iter().map(|stored| (stored.member, stored.row.hardware)).collect();
     let mut lock = None;
     if let Some(member) = target.find(&members) {
-        let taken = store.take_shutdown_lock(&member, &Authority::service(ACTOR), &system::stamp(host)).await;
+        let taken = store
+            .take_shutdown_lock(&member, &Authority::service(SHUTDOWN_ACTOR), &system::stamp(host))
+            .await;
         let taken = taken.map_err(|error| CommandError::from_error(&error))?;
         lock = taken.map(|taken| ShutdownLock { member: member.to_string(), node_uuid: taken.node_uuid });
     }

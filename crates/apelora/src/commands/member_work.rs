@@ -23,9 +23,9 @@ use tokio::time::Instant;
 
 use super::api_client;
 use super::network_lease::release;
-use crate::cli::{WorkCommand, WorkStartArgs, WorkStopArgs};
+use crate::cli::{Flags, Sources, WorkCommand, WorkStartArgs, WorkStopArgs, load_installed};
 use crate::command_error::CommandError;
-use crate::config::{EnvVars, Flags, Sources, UsageError, load_installed};
+use crate::config::{EnvVars, UsageError};
 use crate::output::{print, print_message};
 use crate::printable::{printable, whole_seconds};
 use crate::system;

@@ -55,9 +55,6 @@ mod user;
 mod version;
 mod worker;
 
-pub(crate) use member_shutdown::ACTOR as SHUTDOWN_ACTOR;
-pub(crate) use setup::refresh_join_file;
-
 use crate::cli::{BmcCommand, Cli, Command};
 use crate::command_error::CommandError;
 use crate::config::EnvVars;

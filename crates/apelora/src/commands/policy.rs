@@ -13,7 +13,7 @@ use super::api_client;
 use crate::cli::{CallerArgs, PolicyCheckArgs, PolicyCommand};
 use crate::command_error::CommandError;
 use crate::config::{ClientUser, EnvVars, UsageError};
-use crate::output::print;
+use crate::output::{print, print_message};
 use crate::printable::printable;
 
 pub(super) fn run(command: PolicyCommand, environment: EnvVars) -> Result<(), CommandError> {
@@ -38,7 +38,7 @@ fn check(args: PolicyCheckArgs, environment: EnvVars) -> Result<(), CommandError
     let (owner, lessee) = match &args.node {
         None => (args.owner, args.lessee),
         Some(node) => {
-            let client = Client::new(ClientUser::config_or_cloud(&variables, config.client)?)?;
+            let client = Client::new(ClientUser::config_or_cloud(&variables, config.client, print_message)?)?;
             let node = api_client::block_on(client.node(node))?;
             let text = |name| node.text(name).map(str::to_owned);
             (text("owner"), text("lessee"))

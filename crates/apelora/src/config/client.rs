@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use apelora_client::{Auth, ClientConfig, OpenStackEnv, Trust, api_address, parse_openstack_env};
 
+use super::Warn;
 use super::error::UsageError;
 use super::installed::variable;
 use super::login::SavedLogin;
 use super::parse::number;
 use super::resolve::RawValues;
 use super::setting::settings;
-use crate::output::print_message;
 use crate::printable::printable;
 
 settings! {
@@ -64,10 +64,11 @@ impl ClientUser {
     pub(crate) fn config_or_cloud(
         environment: &[(OsString, OsString)],
         settings: ClientSettings,
+        warn: Warn,
     ) -> Result<ClientConfig, UsageError> {
         let user = Self::read(environment);
         let Some(name) = variable(environment, "OS_CLOUD") else { return Ok(user?.config(settings)) };
-        let warn = |warning: &str| print_message(&format!("warning: {}", printable(warning)));
+        let warn = |warning: &str| warn(&format!("warning: {}", printable(warning)));
         let Some(cloud) = clouds::read(&name.to_string_lossy(), environment).transpose() else {
             warn(&clouds::no_file(environment));
             return Ok(user?.config(settings));

@@ -3,10 +3,10 @@
 use apelora_store::{DatabaseUrl, StoreConfig};
 
 use super::error::UsageError;
+use super::log_filter::Filter;
 use super::parse::choice;
 use super::resolve::{Configuration, RawValues};
 use super::setting::{SettingSpec, settings};
-use crate::logging::Filter;
 
 settings! {
     /// Settings of all processes that use the database.

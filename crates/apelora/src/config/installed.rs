@@ -12,9 +12,8 @@ use super::error::UsageError;
 use super::resolve::{Configuration, Provenance};
 use super::server::ServerSettings;
 use super::setting::{BMC_SECRET_PREFIX, CONFIG_FILE_ENV, ENV_PREFIX};
-use super::{ClientSettings, DatabaseSettings, EnvVars, PolicyOptions, Sources, load};
+use super::{ClientSettings, DatabaseSettings, EnvVars, PolicyOptions, Sources, Warn, load};
 use crate::account::Account;
-use crate::output::print_message;
 use crate::system;
 
 /// The environment variable with the directory that stands for `/` in the paths of the installation.
@@ -112,13 +111,13 @@ impl Installation {
     }
 
     /// Reads Apelora's variables from a service's environment file. The file is optional, as in the units.
-    fn variables(&self, service: Service) -> io::Result<EnvVars> {
+    fn variables(&self, service: Service, warn: Warn) -> io::Result<EnvVars> {
         let file = match env_file::read_file(&self.file(service.env_file()), FILE_MAX) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             file => file?,
         };
         for warning in &file.warnings {
-            print_message(&format!("warning: {}, {warning}", self.file(service.env_file()).display()));
+            warn(&format!("warning: {}, {warning}", self.file(service.env_file()).display()));
         }
         let own = file
             .variables
@@ -130,11 +129,15 @@ impl Installation {
     /// Returns the service whose environment counts, and its variables.
     ///
     /// On a host that runs no server, only the worker's file names the database.
-    fn environment_of<C: Configuration>(&self, service: Service) -> (Service, io::Result<EnvVars>) {
-        let (own, url) = (self.variables(service), DatabaseSettings::database_url().env());
+    fn environment_of<C: Configuration>(
+        &self,
+        service: Service,
+        warn: Warn,
+    ) -> (Service, io::Result<EnvVars>) {
+        let (own, url) = (self.variables(service, warn), DatabaseSettings::database_url().env());
         let is_unnamed = own.as_ref().is_ok_and(|own| variable(own, &url).is_none());
         if is_unnamed && C::settings() == super::DatabaseOptions::settings() {
-            let worker = self.variables(Service::Worker);
+            let worker = self.variables(Service::Worker, warn);
             if worker.as_ref().is_ok_and(|worker| variable(worker, &url).is_some()) {
                 return (Service::Worker, worker);
             }
@@ -148,7 +151,7 @@ pub(super) fn variable<'a>(environment: &'a [(OsString, OsString)], name: &str) 
     environment.iter().rfind(|(n, _)| n == name).map(|(_, value)| value).filter(|value| !value.is_empty())
 }
 
-impl<C> Sources<C> {
+impl Sources {
     /// The configuration file that the caller has named.
     pub(crate) fn named_file(&self) -> Option<PathBuf> {
         let from_environment = self.environment.iter().rfind(|(name, _)| name == CONFIG_FILE_ENV);
@@ -157,7 +160,7 @@ impl<C> Sources<C> {
 
     fn names_database(&self) -> bool {
         let setting = DatabaseSettings::database_url();
-        self.flags.values().iter().any(|(flag, _)| *flag == setting)
+        self.flags.iter().any(|(flag, _)| *flag == setting)
             || variable(&self.environment, &setting.env()).is_some()
     }
 }
@@ -169,34 +172,30 @@ impl<C> Sources<C> {
 ///
 /// # Errors
 /// Fails like [`load`], and if an environment file is no text.
-pub(crate) fn load_installed<C: Configuration>(sources: Sources<C>) -> Result<Loaded<C>, UsageError> {
-    load_with(sources, false)
+pub(crate) fn load_installed<C: Configuration>(
+    sources: Sources,
+    warn: Warn,
+) -> Result<Loaded<C>, UsageError> {
+    load_with(sources, false, warn)
 }
 
-/// Like [`load_installed`], for a command that works on the database. From here on, root is the service's user.
-///
-/// Call it before any thread is started.
+/// Like [`load_installed`], for a command that works on the database. The caller enters the account.
 ///
 /// # Errors
 /// Also fails if the database may be named in a file that the user may not read.
-pub(crate) fn load_for_database<C: Configuration>(
-    sources: Sources<C>,
-) -> Result<(C, Provenance), UsageError> {
-    let Loaded { config, provenance, account } = load_with(sources, true)?;
-    account.map_or(Ok(()), |account| account.enter()).map_err(UsageError::new)?;
-    Ok((config, provenance))
-}
-
-/// Like [`load_for_database`], but the caller enters the account.
-pub(crate) fn load_with_account<C: Configuration>(sources: Sources<C>) -> Result<Loaded<C>, UsageError> {
-    load_with(sources, true)
+pub(crate) fn load_with_account<C: Configuration>(
+    sources: Sources,
+    warn: Warn,
+) -> Result<Loaded<C>, UsageError> {
+    load_with(sources, true, warn)
 }
 
 fn load_with<C: Configuration>(
-    mut sources: Sources<C>,
+    mut sources: Sources,
     needs_database: bool,
+    warn: Warn,
 ) -> Result<Loaded<C>, UsageError> {
-    let plain = |sources: &Sources<C>| {
+    let plain = |sources: &Sources| {
         load(sources).map(|(config, provenance)| Loaded { config, provenance, account: None })
     };
     let installation = Installation::new(&sources.environment);
@@ -216,34 +215,30 @@ fn load_with<C: Configuration>(
             return plain(&sources);
         }
         // A mistake in the services' file must not keep anybody from `status` or `disable`.
-        let mut with_file = Sources {
-            file: Some(file),
-            flags: super::Flags::new(sources.flags.values().to_vec()),
-            environment: sources.environment.clone(),
-        };
-        resolve_paths(&mut with_file, &[], &installation.state_folder());
+        let mut with_file = Sources { file: Some(file), ..sources.clone() };
+        resolve_paths::<C>(&mut with_file, &[], &installation.state_folder());
         return plain(&with_file).or_else(|error| {
             let loaded = plain(&sources)?;
-            print_message(&format!("warning: the installed configuration is left out: {error}"));
+            warn(&format!("warning: the installed configuration is left out: {error}"));
             Ok(loaded)
         });
     }
     if is_file_denied {
-        warn_of_denied(&file, needs_database && !sources.names_database())?;
+        warn_of_denied(&file, needs_database && !sources.names_database(), warn)?;
         return plain(&sources);
     }
     sources.file = Some(file.clone());
     let Some(service) = Service::of::<C>() else {
-        let resolved = resolve_paths(&mut sources, &[], &installation.state_folder());
+        let resolved = resolve_paths::<C>(&mut sources, &[], &installation.state_folder());
         return plain(&sources).map_err(|error| name_env_file(&error, &resolved, &file));
     };
-    let (service, variables) = installation.environment_of::<C>(service);
+    let (service, variables) = installation.environment_of::<C>(service, warn);
     let (env_file, names_database) = (installation.file(service.env_file()), sources.names_database());
     let mut variables = match variables {
         Ok(variables) => variables,
         Err(error) if is_denied(&error) => {
             if !names_database {
-                warn_of_denied(&env_file, needs_database)?;
+                warn_of_denied(&env_file, needs_database, warn)?;
             }
             Vec::new()
         }
@@ -253,7 +248,7 @@ fn load_with<C: Configuration>(
     variables.retain(|(name, _)| sources.environment.iter().all(|(own, _)| own != name));
     let names: Vec<String> = variables.iter().map(|(name, _)| name.to_string_lossy().into_owned()).collect();
     sources.environment.extend(set_secrets_aside(variables));
-    let resolved = resolve_paths(&mut sources, &names, &installation.state_folder());
+    let resolved = resolve_paths::<C>(&mut sources, &names, &installation.state_folder());
     let mut loaded = plain(&sources)
         .map_err(|error| name_env_file(&name_env_file(&error, &names, &env_file), &resolved, &file))?;
 
@@ -277,7 +272,7 @@ fn load_with<C: Configuration>(
 ///
 /// `installed` names the variables that come from an environment file. Returns the variables that it has added.
 fn resolve_paths<C: Configuration>(
-    sources: &mut Sources<C>,
+    sources: &mut Sources,
     installed: &[String],
     folder: &Path,
 ) -> Vec<String> {
@@ -302,7 +297,7 @@ fn resolve_paths<C: Configuration>(
 }
 
 /// Says that an installed file is left out. Fails instead if the command would then use the wrong database.
-fn warn_of_denied(path: &Path, is_needed: bool) -> Result<(), UsageError> {
+fn warn_of_denied(path: &Path, is_needed: bool, warn: Warn) -> Result<(), UsageError> {
     let path = path.display();
     if is_needed {
         return Err(UsageError::new(format_args!(
@@ -310,7 +305,7 @@ fn warn_of_denied(path: &Path, is_needed: bool) -> Result<(), UsageError> {
              --database-url or --config"
         )));
     }
-    print_message(&format!("warning: this user may not read {path}, so its settings are left out; root may"));
+    warn(&format!("warning: this user may not read {path}, so its settings are left out; root may"));
     Ok(())
 }
 

@@ -10,10 +10,10 @@
 mod client;
 mod database;
 mod error;
-mod flags;
 mod gateway;
 mod installed;
 mod keystone;
+mod log_filter;
 mod login;
 mod parse;
 mod policy;
@@ -35,29 +35,35 @@ use resolve::RawValues;
 pub(crate) use client::{ClientSettings, ClientUser, openstack_env};
 pub(crate) use database::{DatabaseOptions, DatabaseSettings, LogFormat, LogSettings};
 pub(crate) use error::UsageError;
-pub(crate) use flags::Flags;
 pub(crate) use gateway::GatewayOptions;
-pub(crate) use installed::{Installation, Loaded, load_for_database, load_installed, load_with_account};
+pub(crate) use installed::{Installation, Loaded, load_installed, load_with_account};
+pub(crate) use log_filter::Filter;
 pub(crate) use login::{SavedAccount, SavedLogin};
 pub(crate) use policy::PolicyOptions;
-pub(crate) use resolve::{Configuration, Provenance, thousands_doubt, truth, usual_spelling};
+pub(crate) use resolve::{Configuration, Provenance, parse_duration, thousands_doubt, truth, usual_spelling};
 pub(crate) use sample::sample;
 pub(crate) use server::{Reconcile, ServerOptions, ServerSettings};
 pub(crate) use setting::{BMC_SECRET_PREFIX, CONFIG_FILE_ENV, SettingSpec};
 pub(crate) use user::UserOptions;
-pub(crate) use worker::{BmcCheckOptions, BmcSettings, LeaseCheckOptions, LeaseHostsOptions, WorkerOptions};
+pub(crate) use worker::{
+    BmcCheckOptions, BmcSettings, LeaseCheckOptions, LeaseHostsOptions, WorkerOptions, WorkerSettings,
+};
 
 /// Environment variables: names and values.
 pub(crate) type EnvVars = Vec<(OsString, OsString)>;
 
+/// Shows a warning to the user, also if the loading then fails.
+pub(crate) type Warn = fn(&str);
+
 /// The sources of a process's configuration.
-pub(crate) struct Sources<C> {
+#[derive(Clone)]
+pub(crate) struct Sources {
     /// The path given with `--config`. If `None`, the path is taken from `APELORA_CONFIG`.
     pub(crate) file: Option<PathBuf>,
     /// The complete environment.
     pub(crate) environment: EnvVars,
     /// The flags on the command line.
-    pub(crate) flags: Flags<C>,
+    pub(crate) flags: Vec<(&'static SettingSpec, String)>,
 }
 
 /// A group of commands: its display name, and a function that lists the settings it reads.
@@ -115,17 +121,17 @@ pub(crate) fn file_settings() -> impl Iterator<Item = &'static str> {
 /// # Errors
 /// Fails on the first setting that is unknown, out of range or in conflict with another. The message is one
 /// line.
-pub(crate) fn load<C: Configuration>(sources: &Sources<C>) -> Result<(C, Provenance), UsageError> {
+pub(crate) fn load<C: Configuration>(sources: &Sources) -> Result<(C, Provenance), UsageError> {
     let values = raw_values(sources)?;
     let config = C::build(&values)?;
     Ok((config, values.into_provenance(&C::settings())))
 }
 
-fn raw_values<C>(Sources { file, environment, flags }: &Sources<C>) -> Result<RawValues, UsageError> {
+fn raw_values(Sources { file, environment, flags }: &Sources) -> Result<RawValues, UsageError> {
     let installation = Some(Installation::new(environment));
     let environment: EnvVars =
         environment.iter().filter(|(name, _)| name != installed::ROOT_ENV).cloned().collect();
-    let mut values = RawValues::new(&SETTINGS, file.as_deref(), &environment, flags.values())?;
+    let mut values = RawValues::new(&SETTINGS, file.as_deref(), &environment, flags)?;
     values.installation = installation;
     Ok(values)
 }

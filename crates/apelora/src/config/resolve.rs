@@ -10,7 +10,7 @@ use apelora_fencing::OpenEnum;
 use apelora_fencing::status::{SettingStatus, ValueSource};
 use apelora_store::DatabaseUrl;
 use apelora_text::{Position, look_alike};
-pub(crate) use spelling::{thousands_doubt, truth, usual as usual_spelling};
+pub(crate) use spelling::{parse_duration, thousands_doubt, truth, usual as usual_spelling};
 
 use super::error::UsageError;
 use super::setting::{BMC_SECRET_PREFIX, CONFIG_FILE_ENV, ENV_PREFIX, Exposure, SettingSpec};

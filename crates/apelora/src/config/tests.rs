@@ -7,8 +7,8 @@ use apelora_server::AuthStrategy;
 
 use super::resolve;
 use super::{
-    Configuration, Flags, GatewayOptions, PolicyOptions, READERS, SETTINGS, ServerOptions, SettingSpec,
-    Sources, WorkerOptions, load,
+    Configuration, GatewayOptions, PolicyOptions, READERS, SETTINGS, ServerOptions, SettingSpec, Sources,
+    WorkerOptions, load,
 };
 
 mod sample;
@@ -23,7 +23,7 @@ pub(super) fn find(name: &str) -> Option<&'static SettingSpec> {
     resolve::find(&SETTINGS, name)
 }
 
-fn sources<C>(file: Option<&str>, environment: &[(&str, &str)], flags: &[(&str, &str)]) -> Sources<C> {
+fn sources(file: Option<&str>, environment: &[(&str, &str)], flags: &[(&str, &str)]) -> Sources {
     let file = file.map(|text| {
         let mut file =
             FOLDER.with(|folder| tempfile::Builder::new().suffix(".toml").tempfile_in(folder)).unwrap();
@@ -33,7 +33,7 @@ fn sources<C>(file: Option<&str>, environment: &[(&str, &str)], flags: &[(&str, 
     Sources {
         file,
         environment: environment.iter().map(|(k, v)| (k.into(), v.into())).collect(),
-        flags: Flags::new(flags.iter().map(|(k, v)| (find(k).unwrap(), (*v).to_owned())).collect()),
+        flags: flags.iter().map(|(k, v)| (find(k).unwrap(), (*v).to_owned())).collect(),
     }
 }
 
@@ -46,7 +46,7 @@ fn load_error_for<C: Configuration + Debug>(
     environment: &[(&str, &str)],
     flags: &[(&str, &str)],
 ) -> String {
-    match load(&sources::<C>(file, environment, flags)) {
+    match load::<C>(&sources(file, environment, flags)) {
         Ok((config, _)) => panic!("accepted: {config:?}"),
         Err(line) => line.to_string(),
     }
@@ -57,7 +57,7 @@ fn each_source_beats_the_one_before() {
     let file = Some("listen = '127.0.0.1:2'\nhistory_max_entries = 2\nhistory_min_days = 2\nlog = 'debug'\n");
     let environment = [("APELORA_HISTORY_MAX_ENTRIES", "3"), ("APELORA_HISTORY_MIN_DAYS", "3")];
     let (config, provenance) =
-        load(&sources::<ServerOptions>(file, &environment, &[("history_min_days", "4")])).unwrap();
+        load::<ServerOptions>(&sources(file, &environment, &[("history_min_days", "4")])).unwrap();
     assert_eq!(config.server.listen.port(), 2);
     assert_eq!(config.server.history_max_entries, 3);
     assert_eq!(config.server.history_min_days, 4);
@@ -78,12 +78,12 @@ fn each_source_beats_the_one_before() {
 
 #[test]
 fn a_configuration_file_may_be_named_by_the_environment_and_the_flag_beats_it() {
-    let named = sources::<ServerOptions>(Some("history_min_days = 7\n"), &[], &[]);
+    let named = sources(Some("history_min_days = 7\n"), &[], &[]);
     let path = named.file.clone().unwrap().into_os_string().into_string().unwrap();
-    let (config, _) = load(&sources::<ServerOptions>(None, &[("APELORA_CONFIG", &path)], &[])).unwrap();
+    let (config, _) = load::<ServerOptions>(&sources(None, &[("APELORA_CONFIG", &path)], &[])).unwrap();
     assert_eq!(config.server.history_min_days, 7);
     let (config, _) =
-        load(&sources::<ServerOptions>(Some("history_min_days = 8\n"), &[("APELORA_CONFIG", &path)], &[]))
+        load::<ServerOptions>(&sources(Some("history_min_days = 8\n"), &[("APELORA_CONFIG", &path)], &[]))
             .unwrap();
     assert_eq!(config.server.history_min_days, 8);
 }
@@ -91,7 +91,7 @@ fn a_configuration_file_may_be_named_by_the_environment_and_the_flag_beats_it() 
 #[test]
 fn every_default_is_accepted_and_every_name_is_unique() {
     let (config, provenance) =
-        load(&sources::<ServerOptions>(None, &[("PATH", "/bin"), ("APELOR", "x")], &[])).unwrap();
+        load::<ServerOptions>(&sources(None, &[("PATH", "/bin"), ("APELOR", "x")], &[])).unwrap();
     assert_eq!(config.server.listen.to_string(), "127.0.0.1:6385");
     assert!(matches!(config.auth, AuthStrategy::NoAuth));
     assert!(provenance.explicit.is_empty());
@@ -197,7 +197,7 @@ fn unknown_settings_stop_the_start_with_a_guess() {
 #[test]
 fn a_bmc_secret_is_no_error_but_is_reported_by_name_only() {
     let (_, provenance) =
-        load(&sources::<ServerOptions>(None, &[("APELORA_BMC_SECRET_S1", "calvin")], &[])).unwrap();
+        load::<ServerOptions>(&sources(None, &[("APELORA_BMC_SECRET_S1", "calvin")], &[])).unwrap();
     assert_eq!(provenance.bmc_secrets, ["APELORA_BMC_SECRET_S1"]);
 }
 
@@ -223,9 +223,9 @@ fn a_bmc_secret_in_a_file_is_refused_and_not_repeated() {
 
 #[test]
 fn files_that_cannot_be_used_are_named() {
-    let mut missing = sources::<ServerOptions>(None, &[], &[]);
+    let mut missing = sources(None, &[], &[]);
     missing.file = Some("/nonexistent/apelora.toml".into());
-    let line = load(&missing).map(|_| ()).unwrap_err().to_string();
+    let line = load::<ServerOptions>(&missing).map(|_| ()).unwrap_err().to_string();
     assert!(line.starts_with("configuration file /nonexistent/apelora.toml: "), "{line}");
     let line = load_error(Some("log = 'info'\nlisten = [\n"), &[], &[]);
     assert!(
@@ -262,15 +262,15 @@ fn values_are_read_in_their_usual_spellings() {
         (r#"machine_accounts = '["robot", "ci"]'"#, "robot,ci"),
         ("machine_accounts = '[robot, ci,]'", "robot,ci"),
     ] {
-        let loaded = load(&sources::<ServerOptions>(Some(line), &[], &[]));
+        let loaded = load::<ServerOptions>(&sources(Some(line), &[], &[]));
         let value = loaded.map(|(_, provenance)| provenance.explicit[0].1.clone());
         assert_eq!(value.unwrap_or_default(), usual, "{line}");
     }
     let file = "\u{feff}reconcile = false\r\nlog_format = 'JSON'\r\nmachine_accounts = []\r\n";
-    let (config, _) = load(&sources::<ServerOptions>(Some(file), &[], &[])).unwrap();
+    let (config, _) = load::<ServerOptions>(&sources(Some(file), &[], &[])).unwrap();
     assert_eq!(config.server.reconcile, super::Reconcile::Off);
     assert_eq!(config.log.log_format, super::LogFormat::Json);
-    assert!(load(&sources::<ServerOptions>(Some("machine_accounts = '[]'"), &[], &[])).is_ok());
+    assert!(load::<ServerOptions>(&sources(Some("machine_accounts = '[]'"), &[], &[])).is_ok());
     assert_eq!(text_of("keystone_password", " pw "), " pw ");
 }
 
@@ -279,7 +279,7 @@ fn a_point_before_three_zeros_deletes_nothing_and_stops_no_service() {
     let file = "audit_min_days = 1.000\nhistory_max_entries = 5.000\nhistory_cleanup_batch = 2.000\n\
                 history_cleanup_interval_secs = 7.0\nhistory_min_days = 3.000\n";
     let (config, provenance) =
-        load(&sources::<ServerOptions>(Some(file), &[], &[("history_min_days", "4")])).unwrap();
+        load::<ServerOptions>(&sources(Some(file), &[], &[("history_min_days", "4")])).unwrap();
     let server = config.server;
     assert_eq!((server.audit_min_days, server.history_max_entries, server.history_cleanup_batch), (0, 0, 2));
     assert_eq!(provenance.doubts.len(), 3, "{:?}", provenance.doubts);
@@ -295,7 +295,7 @@ fn the_variables_of_a_kubernetes_service_are_no_settings() {
         let names = ["SERVICE_HOST", "SERVICE_PORT_API", "PORT", "PORT_6386_TCP_ADDR"]
             .map(|it| format!("{service}_{it}"));
         let environment = names.each_ref().map(|name| (name.as_str(), "1"));
-        assert!(load(&sources::<ServerOptions>(None, &environment, &[])).is_ok());
+        assert!(load::<ServerOptions>(&sources(None, &environment, &[])).is_ok());
         assert!(load_error(None, &environment[2..], &[]).contains("no such setting"));
     }
 }
@@ -326,11 +326,11 @@ fn what_is_ambiguous_is_refused_with_its_cause() {
 
 #[test]
 fn an_environment_that_is_not_text_is_refused_only_under_our_prefix() {
-    let mut bad = sources::<ServerOptions>(None, &[], &[]);
+    let mut bad = sources(None, &[], &[]);
     bad.environment.push(("OTHER".into(), OsString::from_vec(vec![0xff])));
-    assert!(load(&bad).is_ok());
+    assert!(load::<ServerOptions>(&bad).is_ok());
     bad.environment.push(("APELORA_LOG".into(), OsString::from_vec(vec![0xff])));
-    let line = load(&bad).map(|_| ()).unwrap_err().to_string();
+    let line = load::<ServerOptions>(&bad).map(|_| ()).unwrap_err().to_string();
     assert!(line.starts_with("APELORA_LOG (environment): not valid UTF-8"), "{line}");
 }
 
@@ -355,7 +355,7 @@ fn contradictions_are_refused() {
     assert_eq!(line, "--tls-key (flag): has no certificate; set tls_cert too");
     let basic =
         [("auth_strategy", "http_basic"), ("http_basic_user_file", "/dev/null"), ("listen", "0.0.0.0:1")];
-    let (config, _) = load(&sources::<ServerOptions>(None, &[], &basic)).unwrap();
+    let (config, _) = load::<ServerOptions>(&sources(None, &[], &basic)).unwrap();
     assert!(matches!(config.auth, AuthStrategy::HttpBasic { user_file } if *user_file == *"/dev/null"));
 }
 
@@ -368,7 +368,7 @@ const KEYSTONE: [(&str, &str); 4] = [
 
 #[test]
 fn keystone_needs_an_address_and_an_account() {
-    let (config, provenance) = load(&sources::<ServerOptions>(None, &[], &KEYSTONE)).unwrap();
+    let (config, provenance) = load::<ServerOptions>(&sources(None, &[], &KEYSTONE)).unwrap();
     let AuthStrategy::Keystone(auth) = config.auth else { panic!("{:?}", config.auth) };
     assert_eq!(auth.validation.credentials.project_name, "service");
     assert_eq!(auth.validation.limits.cache.as_secs(), 300);
@@ -397,12 +397,12 @@ fn keystone_needs_an_address_and_an_account() {
     let mut plain = KEYSTONE.to_vec();
     plain[1].1 = "http://keystone.example.org:5000";
     plain.push(("keystone_plain_http", "1"));
-    assert!(load(&sources::<ServerOptions>(None, &[], &plain)).is_ok());
+    assert!(load::<ServerOptions>(&sources(None, &[], &plain)).is_ok());
 }
 
 #[test]
 fn what_makes_an_operator() {
-    let policy = |flags: &[(&str, &str)]| load(&sources::<ServerOptions>(None, &[], flags)).unwrap().0.policy;
+    let policy = |flags: &[(&str, &str)]| load::<ServerOptions>(&sources(None, &[], flags)).unwrap().0.policy;
     assert!(!policy(&[]).authority.project_admin_is_system);
     assert!(policy(&[]).settings.enforce_new_defaults);
     let older = policy(&[("enforce_new_defaults", "0")]);
@@ -426,7 +426,7 @@ fn users_of_another_strategy_are_refused() {
 #[test]
 fn a_password_is_neither_shown_nor_repeated_in_an_error() {
     let environment = [("APELORA_DATABASE_URL", "mysql://a:s3cret@db/x")];
-    let (_, provenance) = load(&sources::<ServerOptions>(None, &environment, &[])).unwrap();
+    let (_, provenance) = load::<ServerOptions>(&sources(None, &environment, &[])).unwrap();
     assert_eq!(provenance.explicit[0].1, "mysql://a@db/x");
     assert!(!load_error(None, &[], &[("database_url", "mysqll://a:s3cret@db/x")]).contains("s3cret"));
 }

@@ -2,6 +2,8 @@
 
 pub(crate) mod daemon;
 pub(crate) mod files;
+pub(crate) mod host;
+pub(crate) mod join_file;
 pub(crate) mod mariadb;
 pub(crate) mod network;
 pub(crate) mod programs;

@@ -14,7 +14,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::files::{at, optional};
 use crate::command_error::CommandError;
-use crate::config::{self, Configuration, Flags, Installation, ServerOptions, Sources, WorkerOptions};
+use crate::config::{self, Configuration, Installation, ServerOptions, Sources, WorkerOptions};
 use crate::file_update::SIZE_MAX;
 
 /// The file names of [`Settings::texts`].
@@ -132,11 +132,7 @@ impl Settings {
         fn check<C: Configuration>(toml: &Path, variables: &str) -> Result<(), CommandError> {
             let variables = env_file::parse(variables).variables.into_iter();
             let environment = variables.map(|(name, value)| (name.into(), value.into())).collect();
-            config::load(&Sources::<C> {
-                file: Some(toml.to_owned()),
-                environment,
-                flags: Flags::new(Vec::new()),
-            })?;
+            config::load::<C>(&Sources { file: Some(toml.to_owned()), environment, flags: Vec::new() })?;
             Ok(())
         }
         // systemd provides these files only while the service runs.

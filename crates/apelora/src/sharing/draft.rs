@@ -12,9 +12,9 @@ use super::link::Agents;
 use super::protocol::Change;
 use super::state::{Installed, Joined, State};
 use crate::command_error::CommandError;
-use crate::commands::refresh_join_file;
 use crate::config::{EnvVars, Installation};
 use crate::local::files::{Files, Readers, StoredFile, at, optional};
+use crate::local::join_file::refresh_join_file;
 use crate::local::snapshot::{Snapshot, passwords_path};
 use crate::system;
 

@@ -22,7 +22,7 @@ use super::{server, worker};
 use crate::cli::DemoArgs;
 use crate::command_error::CommandError;
 use crate::config::{
-    Configuration, EnvVars, Flags, LogFormat, LogSettings, Provenance, SavedLogin, ServerOptions, Sources,
+    Configuration, EnvVars, LogFormat, LogSettings, Provenance, SavedLogin, ServerOptions, Sources,
     WorkerOptions, load,
 };
 use crate::demo::control::{ControlSocket, socket_folder};
@@ -137,7 +137,7 @@ fn load_settings<C: Configuration>(
     mut environment: EnvVars,
 ) -> Result<(C, Provenance), CommandError> {
     environment.extend([("APELORA_DATABASE_URL".into(), url.into()), ("APELORA_HOST".into(), HOST.into())]);
-    Ok(load(&Sources { file: None, environment, flags: Flags::new(Vec::new()) })?)
+    Ok(load(&Sources { file: None, environment, flags: Vec::new() })?)
 }
 
 /// Creates the ids and the timestamp for a change made `hours` hours ago.

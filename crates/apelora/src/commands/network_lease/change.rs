@@ -13,10 +13,10 @@ use apelora_sharing::{HostReport, Key};
 
 use super::layout::{Layout, address_of};
 use super::networks;
-use crate::cli::{ConfigArgs, NetworkLeaseArgs};
+use crate::cli::{ConfigArgs, Flags, NetworkLeaseArgs};
 use crate::command_error::CommandError;
 use crate::commands::{api_client, setup};
-use crate::config::{ClientUser, EnvVars, Flags, Installation};
+use crate::config::{ClientUser, EnvVars, Installation};
 use crate::local::files::Files;
 use crate::output::{print_line, print_message, print_raw, terminal_width};
 use crate::printable::printable;
@@ -240,7 +240,7 @@ impl<'a> Run<'a> {
     fn members(&self) -> Result<Vec<Member>, CommandError> {
         let config = ConfigArgs { config: None, settings: Flags::new(Vec::new()) };
         let (settings, _) = config.load(self.environment.clone())?;
-        let client = Client::new(ClientUser::config_or_cloud(self.environment, settings)?)?;
+        let client = Client::new(ClientUser::config_or_cloud(self.environment, settings, print_message)?)?;
         Ok(api_client::block_on(client.members())?.members)
     }
 

@@ -14,9 +14,7 @@ use apelora_sharing::Items;
 use apelora_worker::enrolment::Token;
 use serde::Deserialize;
 
-use super::host::{Host, Services, UNFINISHED, Unfinished};
 use super::incus::Connection;
-use super::join_file::JoinFile;
 use super::step::{MARIADB_PACKAGES, Step, list};
 use super::{plan, say, sharing};
 use crate::command_error::CommandError;
@@ -24,6 +22,8 @@ use crate::commands::network_lease::orphaned;
 use crate::config::{EnvVars, SavedAccount, SavedLogin};
 use crate::file_update::update_file;
 use crate::local::files::{Files, Readers, at, optional};
+use crate::local::host::{Host, Services, UNFINISHED, Unfinished};
+use crate::local::join_file::write_join_file;
 use crate::local::network;
 use crate::local::programs::{self, GALERA, MARIADB, SERVER, WORKER, command, run, systemctl};
 use crate::local::settings::{DATABASE_URL, NAMES, is_sqlite};
@@ -264,12 +264,4 @@ fn install_mariadb() -> Result<(), CommandError> {
         drop(apt(&["update"]));
         apt(&install)
     })
-}
-
-/// Writes the join file for this host's present state, if other hosts can share its database.
-pub(super) fn write_join_file(files: &Files, environment: &EnvVars) -> Result<(), CommandError> {
-    let Some(text) = JoinFile::text(&Host::read(files, Services::default(), environment)?) else {
-        return Ok(());
-    };
-    files.write(&JoinFile::path(&files.installation), text.as_bytes(), Readers::Nobody)
 }

@@ -7,9 +7,7 @@ use apelora_client::api::{Level, Passing, Status};
 use apelora_sharing::Edits;
 
 use super::apply::{self, Work};
-use super::host::{Host, Unfinished};
 use super::incus::{Cluster, Connection};
-use super::join_file::JoinFile;
 use super::join_token::{self, Joining};
 use super::step::{Plan, Step};
 use super::{plan, questions, restore, say, sharing, systems};
@@ -19,6 +17,8 @@ use crate::commands::host::has_bmc;
 use crate::commands::network_lease::advice;
 use crate::config::EnvVars;
 use crate::local::files::Files;
+use crate::local::host::{Host, Unfinished};
+use crate::local::join_file::JoinFile;
 use crate::local::programs;
 use crate::local::snapshot::Snapshot;
 use crate::output::print_raw;

@@ -11,12 +11,12 @@ use apelora_worker::{IncusConfig, incus_endpoint};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair, PKCS_ECDSA_P384_SHA384};
 use serde_json::json;
 
-use super::host::Host;
 use super::questions;
 use crate::cli::{ProductName, SetupArgs};
 use crate::command_error::CommandError;
 use crate::local::daemon::Daemon;
 use crate::local::files::{Files, Readers};
+use crate::local::host::Host;
 use crate::local::settings::Settings;
 use crate::system::{host_name, single_thread_runtime};
 

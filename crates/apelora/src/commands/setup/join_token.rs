@@ -8,7 +8,6 @@ use apelora_lease::Phase;
 use apelora_sharing::{Items, Key, Role, TOKEN_PREFIX, Token, Version, edits_between};
 use serde::de::DeserializeOwned;
 
-use super::host::Host;
 use super::incus::Connection;
 use super::sharing::{agent_runs, log_out, plan_role};
 use super::step::{Plan, Step, list};
@@ -17,6 +16,7 @@ use crate::cli::SetupArgs;
 use crate::command_error::CommandError;
 use crate::commands::network_lease::orphaned;
 use crate::local::files::Files;
+use crate::local::host::Host;
 use crate::local::programs::{self, AGENT, systemctl};
 use crate::local::snapshot::{Snapshot, path_of};
 use crate::local::{mariadb, network};

@@ -1,11 +1,10 @@
 //! `apelora setup`: makes a host with the package into a working part of an installation.
 //!
-//! It reads the state of the [`host`] and of the cluster, [`plan`]s the missing steps, asks, and [applies](apply) them.
+//! It reads the state of the [`Host`] and of the cluster, [`plan`]s the missing steps, asks, and [applies](apply) them.
 
 mod apply;
 
 mod execute;
-mod host;
 mod incus;
 mod join_file;
 mod join_token;
@@ -39,13 +38,13 @@ use crate::local::mariadb;
 use crate::local::snapshot::file_key;
 use crate::output::{print_message, print_raw, terminal_width};
 
+use crate::local::host::{Host, Services};
+use crate::local::join_file::JoinFile;
 use crate::sharing::root_login;
 use crate::sharing::state::{Joined, State};
 use crate::table::hanging_indent;
 use execute::execute;
-use host::{Host, Services};
 use incus::{Cluster, Connection};
-use join_file::JoinFile;
 use join_token::Joining;
 use step::{Plan, Step, list};
 
@@ -222,21 +221,6 @@ fn plan_shared_host(
     Ok(plan)
 }
 
-/// Rewrites the join file after a change of `file`. Returns how to spread that change, if the host has a join file.
-pub(crate) fn refresh_join_file(file: &Path, environment: &EnvVars) -> Result<Option<String>, CommandError> {
-    let installation = Installation::new(environment);
-    let path = JoinFile::path(&installation);
-    if !file.starts_with(installation.file("")) || !path.exists() {
-        return Ok(None);
-    }
-    apply::write_join_file(&Files::open(installation)?, environment)?;
-    Ok(Some(format!(
-        "This counts on this host only. If others have joined by a file, copy {} to them, and run `apelora setup --join \
-         join.json` there.",
-        path.display()
-    )))
-}
-
 fn plan_first_host(
     args: &SetupArgs,
     host: &Host,
@@ -284,7 +268,7 @@ fn plan_join(path: &Path, host: &Host, connection: &Connection) -> Result<Plan, 
         ));
     }
     let name = member.map(|member| member.name);
-    let mut plan = file.plan(host, name.as_deref()).map_err(CommandError::escaped)?;
+    let mut plan = join_file::plan(&file, host, name.as_deref()).map_err(CommandError::escaped)?;
     if plan.steps.iter().any(|step| matches!(step, Step::JoinGalera(_))) {
         mariadb::check_joiner("this host", mariadb::installed_or_offered(), file.mariadb)
             .map_err(CommandError::escaped)?;

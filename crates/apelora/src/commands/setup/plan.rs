@@ -6,11 +6,11 @@ use apelora_fencing::Product;
 use apelora_fencing::product::OLD_LXD_LIMITS;
 use serde_json::json;
 
-use super::host::{Host, galera_hosts};
 use super::incus::{Cluster, Server};
-use super::join_file::JoinFile;
 use super::step::{Plan, Step, list, shown};
 use crate::local::files::{Readers, StoredFile};
+use crate::local::host::{Host, galera_hosts};
+use crate::local::join_file::JoinFile;
 use crate::local::settings::{DATABASE_URL, is_sqlite};
 
 const EMPTY_MAP: &str = "{\n  \"members\": {}\n}\n";

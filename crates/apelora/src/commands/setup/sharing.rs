@@ -6,13 +6,13 @@ use std::time::Duration;
 use apelora_server::user_file::HOST_ACCOUNTS;
 use apelora_sharing::{Database, Items, Key, Role, Version, Wish, edits_between};
 
-use super::host::Host;
 use super::incus::Connection;
 use super::join_token::Joining;
 use super::plan::finish;
 use super::step::{Plan, Step};
 use crate::command_error::CommandError;
 use crate::local::files::{Files, Readers};
+use crate::local::host::Host;
 use crate::local::network;
 use crate::local::programs::{self, AGENT, GALERA, MARIADB, command, property, systemctl};
 use crate::local::settings::{DATABASE_URL, variable_name};

@@ -1,12 +1,12 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use super::host::Unfinished;
 use super::incus::Server;
 use super::plan::{Database, first_host};
 use super::*;
 use crate::config::{SavedAccount, SavedLogin};
 use crate::local::files::{Readers, StoredFile};
+use crate::local::host::{self, Unfinished};
 use crate::local::settings::{DATABASE_URL, Settings};
 
 const SQLITE: &str = "sqlite:///var/lib/apelora/apelora.db";
@@ -250,7 +250,7 @@ fn a_joined_host_has_the_shared_files_and_keeps_its_own_settings() {
 
     let mut second = new_host("s2.example.org");
     second.settings.server.push_str("APELORA_LISTEN=0.0.0.0:7000\n");
-    let plan = file.plan(&second, Some("s2")).unwrap();
+    let plan = join_file::plan(&file, &second, Some("s2")).unwrap();
     follow(&mut second, &plan.steps);
     let names: Vec<_> = second.files.keys().map(|path| path.file_name().unwrap()).collect();
     assert_eq!(names, ["bmc-passwords.json", "bmc.json", "bmc.pem", "join.json", "apelora.pem"]);
@@ -260,27 +260,30 @@ fn a_joined_host_has_the_shared_files_and_keeps_its_own_settings() {
         ["s2", "0.0.0.0:7000", "", "", "true", "a b", GALERA]
     );
     assert_eq!(second.login.as_ref().unwrap().endpoint, "http://127.0.0.1:7000");
-    assert_eq!(sentences(&file.plan(&second, Some("s2")).unwrap()), [""; 0]);
+    assert_eq!(sentences(&join_file::plan(&file, &second, Some("s2")).unwrap()), [""; 0]);
 
     put(&mut first, "bmc.json", "{}");
-    let aligned = join_file(&first).plan(&second, Some("s2")).unwrap();
+    let aligned = join_file::plan(&join_file(&first), &second, Some("s2")).unwrap();
     assert_eq!(
         sentences(&aligned)[0],
         "Replace /etc/apelora/bmc.json, and keep the old one as /etc/apelora/bmc.json.before-join"
     );
     put(&mut second, "bmc.json.before-join", "");
-    assert!(has(&join_file(&first).plan(&second, Some("s2")).unwrap(), "bmc.json.before-join-2"));
+    assert!(has(
+        &join_file::plan(&join_file(&first), &second, Some("s2")).unwrap(),
+        "bmc.json.before-join-2"
+    ));
 }
 
 #[test]
 fn a_half_finished_join_is_completed_and_another_database_is_not_overwritten() {
     let file = join_file(&set_up(None));
     let mut second = Host { galera: Some(PEM.to_owned()), ..new_host("s2") };
-    let plan = file.plan(&second, None).unwrap();
+    let plan = join_file::plan(&file, &second, None).unwrap();
     assert!(matches!(plan.steps[0], Step::RejoinGalera(_)));
     assert!(first_host(&second, &cluster(3), None, None).err().unwrap().contains("its settings do not name"));
     second.galera = Some("Hosts: 10.0.0.2 10.0.0.1 10.0.0.3\nanother key\n".to_owned());
-    assert!(file.plan(&second, None).err().unwrap().contains("another replicated database"));
+    assert!(join_file::plan(&file, &second, None).err().unwrap().contains("another replicated database"));
 }
 
 #[test]
@@ -304,7 +307,8 @@ fn a_damaged_join_file_is_refused_without_quoting_it() {
 #[test]
 fn a_join_says_when_it_changes_whether_the_host_acts() {
     let (mut first, live) = (set_up(None), Host { services: RUNNING, ..new_host("s2") });
-    let notes = |first: &Host, host: &Host| join_file(first).plan(host, None).unwrap().notes.concat();
+    let notes =
+        |first: &Host, host: &Host| join_file::plan(&join_file(first), host, None).unwrap().notes.concat();
     assert_eq!(notes(&first, &new_host("s2")), "");
     assert!(notes(&first, &live).contains("will be in a dry run"));
     first.settings.set("dry_run", &"Yes".into());
@@ -329,7 +333,7 @@ fn files_that_cannot_be_carried_are_named_and_only_the_worker_gets_the_passwords
         Vec::from_iter(file.left_out(&first.installation)),
         ["/root/ca.pem", "/srv/policy.yaml"].map(Path::new)
     );
-    let plan = file.plan(&second, None).unwrap();
+    let plan = join_file::plan(&file, &second, None).unwrap();
     follow(&mut second, &plan.steps);
     assert_eq!(second.files[&passwords].readers, Readers::Worker);
 }
@@ -363,7 +367,7 @@ fn an_old_join_file_names_the_accounts_that_it_would_take_back() {
     let (mut first, mut second) = (set_up(None), set_up(None));
     put(&mut first, "users", &[account("ada", "a"), account("eve", "a")].concat());
     put(&mut second, "users", &[account("ada", "b"), account("bob", "a"), account("eve", "a")].concat());
-    let notes = join_file(&first).plan(&second, None).unwrap().notes.concat();
+    let notes = join_file::plan(&join_file(&first), &second, None).unwrap().notes.concat();
     assert!(notes.contains("changes or removes the account ada, the account bob. Go on"), "{notes}");
 }
 

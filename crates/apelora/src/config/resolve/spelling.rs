@@ -3,7 +3,14 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use crate::config::setting::{Exposure, SettingSpec};
-use crate::human_time::parse_duration;
+
+const UNITS: [(&[&str], i64); 5] = [
+    (&["s", "sec", "secs", "second", "seconds"], 1),
+    (&["m", "min", "mins", "minute", "minutes"], 60),
+    (&["h", "hr", "hrs", "hour", "hours"], 3_600),
+    (&["d", "day", "days"], 86_400),
+    (&["w", "week", "weeks"], 7 * 86_400),
+];
 
 /// Returns the usual spelling of `given`. What is not understood is left for the setting's parser to refuse.
 pub(crate) fn usual(setting: &SettingSpec, given: &str) -> String {
@@ -37,6 +44,29 @@ pub(crate) fn thousands_doubt(written: &str) -> Option<String> {
     let small: u16 =
         written.strip_suffix(".000")?.parse().ok().filter(|number| (1..1_000).contains(number))?;
     Some(format!("{written} may mean {small} or {small}000; write one of them"))
+}
+
+/// Parses a duration such as `90d`, `1h30m`, `1.5 hours` or `PT2H`, in whole seconds. A day has 24 hours.
+pub(crate) fn parse_duration(text: &str) -> Result<time::Duration, String> {
+    let total = || {
+        let iso = text.trim().strip_prefix("PT");
+        let (mut rest, mut seconds) = (iso.unwrap_or(text.trim()), None::<i64>);
+        while !rest.is_empty() {
+            let (number, tail) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
+            let (unit, tail) = tail.split_at(tail.find(|c: char| c.is_ascii_digit()).unwrap_or(tail.len()));
+            // `2M` often means months.
+            let unit = Some(unit.trim()).filter(|unit| *unit != "M" || iso.is_some())?.to_lowercase();
+            let (_, factor) = UNITS.iter().find(|(names, _)| names.contains(&unit.as_str()))?;
+            // `1.500s` could have a thousands separator.
+            let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+            let scale = *[1, 10, 100].get(fraction.len())?;
+            let part = format!("{whole}{fraction}").parse::<i64>().ok()?.checked_mul(*factor)?;
+            seconds = Some(seconds.unwrap_or(0).checked_add((part % scale == 0).then_some(part / scale)?)?);
+            rest = tail;
+        }
+        seconds
+    };
+    total().map(time::Duration::seconds).ok_or_else(|| "give a duration such as 90d, 12h or 1h30m".to_owned())
 }
 
 /// Converts a duration such as `2h` to a number of units, unless something would be left over.

@@ -98,7 +98,7 @@ fn every_setting_in_the_sample_is_accepted_as_written() {
 
 /// Loads `text` as the configuration file for `C`. Returns the explicitly set values, one per line.
 fn explicit_values<C: Configuration>(text: &str) -> Result<String, UsageError> {
-    let (_, provenance) = load(&sources::<C>(Some(text), &[], &[]))?;
+    let (_, provenance) = load::<C>(&sources(Some(text), &[], &[]))?;
     Ok(provenance.explicit.iter().map(|(name, value, _)| format!("\n{name} {value}")).collect())
 }
 

@@ -2,7 +2,7 @@ use std::io::Write as _;
 
 use super::*;
 use crate::config::tests::find;
-use crate::config::{Flags, Provenance, Sources, load};
+use crate::config::{Provenance, Sources, load};
 
 fn load_worker(
     environment: &[(&str, &str)],
@@ -10,7 +10,7 @@ fn load_worker(
 ) -> Result<(WorkerOptions, Provenance), String> {
     let flags = flags.iter().map(|(k, v)| (find(k).unwrap(), (*v).to_owned())).collect();
     let environment = environment.iter().map(|(k, v)| (k.into(), v.into())).collect();
-    load(&Sources { file: None, environment, flags: Flags::new(flags) }).map_err(|line| line.to_string())
+    load(&Sources { file: None, environment, flags: flags }).map_err(|line| line.to_string())
 }
 
 fn load_error(flags: &[(&str, &str)]) -> String {
@@ -144,13 +144,11 @@ fn the_figures_keep_their_relations() {
 #[test]
 fn checks_need_their_file() {
     let none = || Vec::new();
-    let sources =
-        Sources::<BmcCheckOptions> { file: None, environment: none(), flags: Flags::new(Vec::new()) };
-    let line = load(&sources).map(|_| ()).unwrap_err().to_string();
+    let sources = Sources { file: None, environment: none(), flags: Vec::new() };
+    let line = load::<BmcCheckOptions>(&sources).map(|_| ()).unwrap_err().to_string();
     assert_eq!(line, "bmc_map: not set; set APELORA_BMC_MAP or --bmc-map, or run `apelora setup` as root");
-    let sources =
-        Sources::<LeaseCheckOptions> { file: None, environment: none(), flags: Flags::new(Vec::new()) };
-    let line = load(&sources).map(|_| ()).unwrap_err().to_string();
+    let sources = Sources { file: None, environment: none(), flags: Vec::new() };
+    let line = load::<LeaseCheckOptions>(&sources).map(|_| ()).unwrap_err().to_string();
     assert_eq!(line, "sanlock_hosts: not set; set APELORA_SANLOCK_HOSTS or --sanlock-hosts");
 }
 

@@ -13,8 +13,7 @@ use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
 use super::commit::Order;
-use super::{Agent, RETRY, database, tunnel};
-use crate::commands::SHUTDOWN_ACTOR;
+use super::{Agent, RETRY, SHUTDOWN_ACTOR, database, tunnel};
 use crate::local::mariadb;
 use crate::sharing::link::SHORT;
 use crate::sharing::protocol::{Change, Changed, MESSAGE_MAX, Refusal, Request, receive, send};

@@ -8,12 +8,14 @@ use tracing::{info, warn};
 
 use super::{Agent, lock};
 use crate::command_error::CommandError;
-use crate::commands::refresh_join_file;
+use crate::local::join_file::refresh_join_file;
 use crate::local::programs::{self, SERVER, WORKER};
 use crate::local::snapshot::Snapshot;
 use crate::sharing::install::{Install, drop_copies};
 use crate::sharing::root_login;
 use crate::sharing::state::{Finisher, Joined};
+
+const LOG: &str = "apelora::sharing::agent::switch";
 
 impl Agent {
     /// Installs `version`, unless the host has moved on from `known`.
@@ -33,11 +35,13 @@ impl Agent {
         let known = std::mem::replace(&mut *lock(&self.problem), problem.clone());
         match &problem {
             None => {
-                info!(version = number, "the configuration is installed");
+                info!(target: LOG, version = number, "the configuration is installed");
                 self.joined.send_replace(Arc::new(new));
             }
             Some(_) if known == problem => return,
-            Some(problem) => warn!(version = number, problem, "the configuration cannot be installed"),
+            Some(problem) => {
+                warn!(target: LOG, version = number, problem, "the configuration cannot be installed")
+            }
         }
         self.has_changed.notify_one();
     }
@@ -61,10 +65,10 @@ impl Agent {
         // The files may have been written again since the version was made of them.
         let edits = if is_adopted { Edits::new() } else { edits_between(expected, new.version.items()) };
         for copy in (Install { joined: new, edits: &edits, expected, restarts }).run(&self.files)? {
-            warn!(copy = %copy.display(), "an edit on this host was overwritten; the old file is kept");
+            warn!(target: LOG, copy = %copy.display(), "an edit on this host was overwritten; the old file is kept");
         }
         if let Err(error) = refresh_join_file(&self.files.installation.file(""), &self.environment) {
-            warn!(%error, "the join file is not up to date");
+            warn!(target: LOG, %error, "the join file is not up to date");
         }
         Ok(())
     }

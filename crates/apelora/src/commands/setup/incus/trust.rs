@@ -10,10 +10,10 @@ use apelora_worker::enrolment::{self, Token};
 
 use super::{Connection, new_identity, pin_file, views};
 use crate::command_error::CommandError;
-use crate::commands::setup::host::Host;
 use crate::commands::setup::say;
 use crate::config::Installation;
 use crate::local::files::{Files, Readers, at};
+use crate::local::host::Host;
 use crate::sharing::https::first_certificate;
 use crate::sharing::state::{Installed, State};
 use crate::system::single_thread_runtime;

@@ -9,10 +9,10 @@ use serde_json::json;
 
 use super::refusal;
 use crate::command_error::CommandError;
-use crate::commands::setup::host::Host;
 use crate::commands::setup::incus::trust::Identity;
 use crate::commands::setup::step::list;
 use crate::local::files::Files;
+use crate::local::host::Host;
 use crate::local::settings::{NAMES, Settings};
 use crate::local::snapshot::{Snapshot, files_left_out, path_of};
 use crate::sharing::check::{check_files, missing_passwords};

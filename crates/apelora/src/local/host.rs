@@ -19,58 +19,58 @@ use crate::local::snapshot::{Snapshot, is_local_mariadb, split_pem};
 use crate::system::host_name;
 
 /// The file in `/etc/apelora` that holds [`Unfinished`].
-pub(super) const UNFINISHED: &str = "setup-unfinished";
+pub(crate) const UNFINISHED: &str = "setup-unfinished";
 
 const MARIADB_FILES: [&str; 4] =
     ["usr/sbin/mariadbd", "usr/bin/mariadb-backup", "usr/bin/socat", "usr/lib/galera/libgalera_smm.so"];
 
 /// What a run that was interrupted leaves for the next one.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct Unfinished {
+pub(crate) struct Unfinished {
     /// [`Host::is_live`] before the services were stopped.
-    pub(super) was_live: bool,
+    pub(crate) was_live: bool,
     /// The SQLite database whose data are still to be copied.
-    pub(super) moving_from: Option<String>,
+    pub(crate) moving_from: Option<String>,
     /// Whether the host was new, and so is to share its configuration.
     #[serde(default)]
-    pub(super) begins_sharing: bool,
+    pub(crate) begins_sharing: bool,
 }
 
 /// The state of this host.
 #[derive(Clone)]
-pub(super) struct Host {
-    pub(super) installation: Installation,
-    pub(super) name: String,
-    pub(super) settings: Settings,
+pub(crate) struct Host {
+    pub(crate) installation: Installation,
+    pub(crate) name: String,
+    pub(crate) settings: Settings,
     /// The files in `/etc/apelora`.
-    pub(super) files: BTreeMap<PathBuf, StoredFile>,
+    pub(crate) files: BTreeMap<PathBuf, StoredFile>,
     /// The names in the user file.
-    pub(super) accounts: Vec<String>,
-    pub(super) login: Option<SavedLogin>,
+    pub(crate) accounts: Vec<String>,
+    pub(crate) login: Option<SavedLogin>,
     /// Whether the settings name an SQLite file that is not empty.
-    pub(super) has_sqlite_data: bool,
-    pub(super) has_mariadb: bool,
-    pub(super) mariadb: Option<Series>,
+    pub(crate) has_sqlite_data: bool,
+    pub(crate) has_mariadb: bool,
+    pub(crate) mariadb: Option<Series>,
     /// The certificate of the replicated database, if this host is configured for one.
-    pub(super) galera: Option<String>,
-    pub(super) services: Services,
-    pub(super) unfinished: Option<Unfinished>,
+    pub(crate) galera: Option<String>,
+    pub(crate) services: Services,
+    pub(crate) unfinished: Option<Unfinished>,
 }
 
 /// What systemd says about the server and the worker.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Services {
+pub(crate) struct Services {
     /// Both are enabled and active.
-    pub(super) are_running: bool,
+    pub(crate) are_running: bool,
     /// One of them is enabled or active.
-    pub(super) are_used: bool,
-    pub(super) is_worker_used: bool,
-    pub(super) has_dry_run_flag: bool,
-    pub(super) is_mariadb_active: bool,
+    pub(crate) are_used: bool,
+    pub(crate) is_worker_used: bool,
+    pub(crate) has_dry_run_flag: bool,
+    pub(crate) is_mariadb_active: bool,
 }
 
 impl Services {
-    pub(super) fn read() -> Result<Self, CommandError> {
+    pub(crate) fn read() -> Result<Self, CommandError> {
         let states =
             [SERVER, WORKER].map(|unit| (property(unit, "UnitFileState"), property(unit, "ActiveState")));
         if states.iter().any(|(_, active)| active.is_empty()) {
@@ -101,7 +101,7 @@ impl Services {
 }
 
 /// Finds a setting in the properties `ExecStart`, `Environment` and `EnvironmentFiles` of a unit. Returns its name.
-pub(super) fn setting_in_unit<'a>(command: &'a str, variables: &'a str, files: &'a str) -> Option<&'a str> {
+pub(crate) fn setting_in_unit<'a>(command: &'a str, variables: &'a str, files: &'a str) -> Option<&'a str> {
     let arguments = command.split(" ; ").find_map(|field| field.strip_prefix("argv[]=")).unwrap_or_default();
     let words = |text: &'a str| text.split([' ', '=', '"', '\n']);
     let flag =
@@ -114,7 +114,7 @@ pub(super) fn setting_in_unit<'a>(command: &'a str, variables: &'a str, files: &
 }
 
 impl Host {
-    pub(super) fn read(
+    pub(crate) fn read(
         files: &Files,
         services: Services,
         environment: &EnvVars,
@@ -150,41 +150,41 @@ impl Host {
     }
 
     /// The file that a setting names, or else the file `default` in `/etc/apelora`.
-    pub(super) fn path(&self, setting: &str, default: &str) -> PathBuf {
+    pub(crate) fn path(&self, setting: &str, default: &str) -> PathBuf {
         let named = self.settings.get(setting).map(|path| self.installation.state_folder().join(path));
         named.unwrap_or_else(|| self.installation.file(default))
     }
 
-    pub(super) fn user_file(&self) -> PathBuf {
+    pub(crate) fn user_file(&self) -> PathBuf {
         self.path("http_basic_user_file", "users")
     }
 
-    pub(super) fn map_file(&self) -> PathBuf {
+    pub(crate) fn map_file(&self) -> PathBuf {
         self.path("bmc_map", "bmc.json")
     }
 
     /// The strategy after setup.
-    pub(super) fn auth_strategy(&self) -> String {
+    pub(crate) fn auth_strategy(&self) -> String {
         self.settings.get("auth_strategy").map_or_else(|| "http_basic".to_owned(), |name| name.to_lowercase())
     }
 
-    pub(super) fn database_url(&self) -> String {
+    pub(crate) fn database_url(&self) -> String {
         self.settings.database_url()
     }
 
     /// Whether the services use the replicated database of this host.
-    pub(super) fn uses_galera(&self) -> bool {
+    pub(crate) fn uses_galera(&self) -> bool {
         self.galera.is_some() && is_local_mariadb(&self.settings)
     }
 
     /// Whether this host has a worker that its unit allows to act.
-    pub(super) fn is_live(&self) -> bool {
+    pub(crate) fn is_live(&self) -> bool {
         let was_live = self.unfinished.as_ref().is_some_and(|unfinished| unfinished.was_live);
         was_live || self.services.is_worker_used && !self.services.has_dry_run_flag
     }
 
     /// The address at which commands on this host reach its server.
-    pub(super) fn endpoint(&self) -> String {
+    pub(crate) fn endpoint(&self) -> String {
         let has_tls = self.settings.get("tls_cert").is_some();
         // A certificate rarely names the loopback address.
         let public = || self.settings.get("public_endpoint").filter(|_| has_tls);
@@ -194,7 +194,7 @@ impl Host {
     }
 
     /// Whether root has logged in to another server. Setup leaves that login alone.
-    pub(super) fn has_foreign_login(&self) -> bool {
+    pub(crate) fn has_foreign_login(&self) -> bool {
         let endpoint = self.endpoint();
         self.login
             .as_ref()
@@ -203,6 +203,6 @@ impl Host {
 }
 
 /// The hosts of the replicated database, which `apelora-galera` notes in its certificate's file.
-pub(super) fn galera_hosts(pem: &str) -> Vec<Ipv4Addr> {
+pub(crate) fn galera_hosts(pem: &str) -> Vec<Ipv4Addr> {
     split_pem(pem).0.split_whitespace().filter_map(|address| address.parse().ok()).collect()
 }

@@ -5,6 +5,7 @@
 
 use tracing::level_filters::LevelFilter;
 
+const LOG: &str = "apelora::logging::filter";
 /// How the names of the crates begin that write log lines.
 const PARTS: [&str; 11] =
     ["apelora", "axum", "h2", "hyper", "lettre", "mio", "rustls", "sea_query", "sqlx", "tokio", "tower"];
@@ -62,12 +63,12 @@ impl Filter {
 
     /// Returns the filter for the logging library. It lets the warnings pass.
     pub(crate) fn directives(&self) -> String {
-        format!("{},{}=warn", self.directives.join(","), module_path!())
+        format!("{},{LOG}=warn", self.directives.join(","))
     }
 
-    pub(super) fn log_warnings(&self) {
+    pub(crate) fn log_warnings(&self) {
         for warning in &self.warnings {
-            tracing::warn!("setting log: {warning}");
+            tracing::warn!(target: LOG, "setting log: {warning}");
         }
     }
 }

@@ -4,22 +4,16 @@ use std::marker::PhantomData;
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 
-use super::resolve::Configuration;
-use super::setting::SettingSpec;
-use super::worker::WorkerSettings;
+use crate::config::{Configuration, SettingSpec, WorkerSettings};
 
 /// The command-line flags that were given for the configuration type `C`.
 #[derive(Debug, Clone)]
 pub(crate) struct Flags<C> {
-    values: Vec<(&'static SettingSpec, String)>,
+    pub(crate) values: Vec<(&'static SettingSpec, String)>,
     marker: PhantomData<fn() -> C>,
 }
 
 impl<C> Flags<C> {
-    pub(crate) fn values(&self) -> &[(&'static SettingSpec, String)] {
-        &self.values
-    }
-
     pub(crate) fn new(values: Vec<(&'static SettingSpec, String)>) -> Self {
         Self { values, marker: PhantomData }
     }
