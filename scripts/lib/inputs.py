@@ -5,7 +5,7 @@ import fnmatch
 import tomllib
 from collections.abc import Iterable
 
-from sources import PROGRAM, ROOT, Commands, Crates, is_test_code, python_imports, reachable
+from sources import HOST, PROGRAM, ROOT, Commands, Crates, is_test_code, python_imports, reachable
 
 
 def matches(path: str, patterns: Iterable[str]) -> bool:
@@ -67,7 +67,7 @@ class Inputs:
                 or path in self.modules[name]
                 or source_of in reachable(map(crate_name, suite.crates), self.crates.uses)
                 or (
-                    source_of == PROGRAM
+                    source_of in {PROGRAM, HOST}
                     and suite.commands
                     and not is_help_text
                     and self.commands.need(suite.commands, path)

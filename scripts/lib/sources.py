@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 PROGRAM = "apelora"
+HOST = "apelora-host"
 COMMANDS = f"crates/{PROGRAM}/src/commands/"
 ARGUMENTS = f"crates/{PROGRAM}/src/cli/"
 

@@ -67,6 +67,12 @@ def test_a_command_runs_the_suites_that_call_it_or_a_command_that_uses_it(checko
     assert "beside-ironic" in chosen(checkout, "--changed")
 
 
+def test_the_hosts_crate_runs_the_suites_of_every_command(checkout):
+    checkout.append("crates/apelora-host/src/config/server.rs")
+    suites = chosen(checkout, "--changed")
+    assert {"beside-ironic", "protect", "sharing"} <= suites.keys() and "simulation" not in suites
+
+
 def test_help_text_runs_no_lab_but_an_argument_does(checkout):
     checkout.append("crates/apelora/src/cli/status.rs", "/// Other words\n")
     assert chosen(checkout, "--changed").keys() == {"lint-rust", "released", "runner", "rust", "without-demo"}

@@ -110,6 +110,47 @@ mod tests {
         }
     }
 
+    /// The files of `apelora-host` that write log lines, with their released targets.
+    const HOST_TARGETS: [(&str, &str); 9] = [
+        ("config/log_filter.rs", "apelora::logging::filter"),
+        ("sharing/agent/catch_up.rs", "apelora::sharing::agent::catch_up"),
+        ("sharing/agent/chores.rs", "apelora::sharing::agent::chores"),
+        ("sharing/agent/mod.rs", "apelora::sharing::agent"),
+        ("sharing/agent/switch.rs", "apelora::sharing::agent::switch"),
+        ("sharing/agent/tunnel.rs", "apelora::sharing::agent::tunnel"),
+        ("sharing/gate.rs", "apelora::sharing::gate"),
+        ("signals.rs", "apelora::signals"),
+        ("systemd.rs", "apelora::systemd"),
+    ];
+
+    #[test]
+    fn every_log_line_of_the_hosts_crate_names_its_released_target() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../apelora-host/src");
+        let mut paths = vec![root.clone()];
+        let mut files_that_log = 0;
+        while let Some(path) = paths.pop() {
+            if path.is_dir() {
+                paths.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+                continue;
+            }
+            let source = std::fs::read_to_string(&path).unwrap();
+            let macros = ["error!(", "warn!(", "info!(", "debug!(", "trace!(", "event!(", "span!("];
+            let calls: Vec<_> = macros.iter().flat_map(|name| source.split(name).skip(1)).collect();
+            if calls.is_empty() {
+                continue;
+            }
+            files_that_log += 1;
+            let listed = HOST_TARGETS.iter().find(|(file, _)| root.join(file) == path);
+            let (file, target) = listed.unwrap_or_else(|| panic!("{} is not listed", path.display()));
+            let expected = match source.contains(&format!("const LOG: &str = {target:?};")) {
+                true => "target: LOG,".to_owned(),
+                false => format!("target: {target:?},"),
+            };
+            assert!(calls.iter().all(|call| call.trim_start().starts_with(&expected)), "{file}: {expected}");
+        }
+        assert_eq!(files_that_log, HOST_TARGETS.len());
+    }
+
     /// If this fails after a module was renamed, add its old name to `FORMER_TARGETS`.
     #[test]
     fn every_released_target_leads_to_a_module() {
@@ -122,7 +163,9 @@ mod tests {
         let released = std::fs::read_to_string(crates.join("../tests/data/log-targets.txt")).unwrap();
         for target in released.lines().filter(|line| !line.starts_with('#')) {
             assert!(
-                is_module(target) || FORMER_TARGETS.iter().any(|(former, _)| *former == target),
+                is_module(target)
+                    || HOST_TARGETS.iter().any(|(_, it)| *it == target)
+                    || FORMER_TARGETS.iter().any(|(former, _)| *former == target),
                 "{target}"
             );
         }

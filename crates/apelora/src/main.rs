@@ -1,38 +1,31 @@
-//! The `apelora` binary: command line, configuration and startup of all processes.
+//! The `apelora` binary: the command line, and the startup of all processes.
 //!
 //! Results go to standard output, everything else to standard error. Exit codes: 0 success, 1 refused or failed, 2
 //! wrong usage or an invalid setting. `apelora status` has exit codes of its own.
 
-mod account;
 mod cleanup;
 mod cli;
-mod command_error;
 mod commands;
-mod config;
 #[cfg(feature = "demo")]
 mod demo;
-mod file_update;
 mod filesystem;
 #[cfg(test)]
+#[path = "../../apelora-host/src/generated_docs.rs"]
 mod generated_docs;
 mod human_time;
-mod local;
 mod logging;
 mod long_list;
 mod node_list;
 mod output;
-mod printable;
 mod prompt;
 mod repair;
-mod sharing;
-mod signals;
 mod system;
-mod systemd;
 mod table;
 
 use std::process::ExitCode;
 
-use command_error::CommandError;
+use apelora_host::command_error::{self, CommandError};
+use apelora_host::{account, config, file_update, local, printable, sharing, signals, systemd};
 
 /// A page of nodes is thousands of small strings, on which the C library's allocator spends a sixth of a request.
 #[global_allocator]

@@ -63,7 +63,7 @@ fn check(crates: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     }
     must_not("apelora-worker", &["apelora-server", "apelora-client", "apelora-policy", "apelora-keystone"]);
     for name in crates.keys().filter(|name| *name != "apelora") {
-        must_not(name, &["apelora-lab", "apelora"]);
+        must_not(name, &["apelora-host", "apelora-lab", "apelora"]);
     }
     for name in crates.keys() {
         must_not(name, &["apelora-nights"]);

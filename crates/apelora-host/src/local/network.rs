@@ -1,0 +1,23 @@
+//! The addresses of this host.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+
+use super::programs::{answer, command};
+
+/// The address from which this host reaches `peer`. Nothing is sent.
+pub fn address_towards(peer: SocketAddr) -> Option<IpAddr> {
+    let any: IpAddr =
+        if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect(peer).and_then(|()| socket.local_addr()).ok().map(|address| address.ip())
+}
+
+pub fn is_own(address: IpAddr) -> bool {
+    UdpSocket::bind((address, 0)).is_ok()
+}
+
+/// All addresses but those of the loopback and the link.
+pub fn addresses() -> Vec<IpAddr> {
+    let listed = answer(&mut command(&["hostname", "--all-ip-addresses"]));
+    listed.split_whitespace().filter_map(|word| word.parse().ok()).collect()
+}

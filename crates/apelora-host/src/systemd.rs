@@ -1,0 +1,22 @@
+//! Notifies systemd when a process is ready and when it stops, for units with `Type=notify`.
+
+use sd_notify::NotifyState;
+
+/// Tells systemd that the process is ready.
+///
+/// The returned future waits for `stop`, then tells systemd that the process is stopping.
+pub fn ready_until(stop: impl Future<Output = ()>) -> impl Future<Output = ()> {
+    notify(NotifyState::Ready);
+    async {
+        stop.await;
+        notify(NotifyState::Stopping);
+    }
+}
+
+/// Sends a status notification to systemd. Does nothing if the process does not run under systemd.
+fn notify(state: NotifyState<'_>) {
+    // An error is only logged, because the process can work without systemd.
+    if let Err(error) = sd_notify::notify(&[state]) {
+        tracing::warn!(target: "apelora::systemd", %error, "could not notify systemd");
+    }
+}
