@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{HostKey, Version};
+use crate::{Head, HostKey, Version};
 
 /// Which version a host uses. It tells anybody who asks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,11 +23,21 @@ impl Version {
     }
 }
 
+/// A host's key, and what it has said.
+type Answer = (HostKey, Standing);
+
+/// Chooses the host from which one that uses `own` fetches a version. `head` is the one that it looks for.
+pub fn newest_of_use(own: &Version, head: Option<&Head>, mut answers: Vec<Answer>) -> Option<Answer> {
+    // After a restored backup, two versions can have one number. The database decides between them.
+    answers.retain(|(_, it)| it.number > own.number || head.is_some_and(|head| head.digest == it.digest));
+    newest_trusted(own.number.saturating_sub(1), &answers).map(|index| answers.swap_remove(index))
+}
+
 /// Returns the index of the newest answer beyond the version `own`.
 ///
 /// The asker may still know a host that was removed meanwhile, and that host could claim anything. So an answer does
 /// not count if more of the other new answers lack its host than have it.
-pub fn newest_trusted(own: u64, answers: &[(HostKey, Standing)]) -> Option<usize> {
+fn newest_trusted(own: u64, answers: &[Answer]) -> Option<usize> {
     let newer = || answers.iter().enumerate().filter(|(_, (_, standing))| standing.number > own);
     let is_trusted = |key: &HostKey| {
         let others = newer().filter(|(_, (other, _))| other != key);

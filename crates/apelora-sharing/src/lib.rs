@@ -3,6 +3,7 @@
 //! A [`Version`] holds secrets, and goes only from host to host. The database has its [`Head`], and so decides which
 //! of two changes comes first. `docs/decisions/one-configuration.md` has the reasons.
 
+pub mod agreement;
 mod catch_up;
 mod gate;
 mod head;
@@ -11,7 +12,7 @@ mod roster;
 mod token;
 mod version;
 
-pub use catch_up::{Standing, newest_trusted};
+pub use catch_up::{Standing, newest_of_use};
 pub use gate::{Gate, Reading};
 pub use head::{
     Head, HostAddress, HostReport, ListedHost, REPORT_INTERVAL, REPORT_LIFETIME, Reported, Shared,

@@ -8,7 +8,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use apelora_http::BoxIo;
-use apelora_sharing::{Edits, HostReport, Items, Role, Version, Wish};
+pub use apelora_sharing::agreement::{Proposal, Refusal};
+use apelora_sharing::{Edits, HostReport, Items, Role, Wish};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -76,17 +77,6 @@ pub enum Change {
     Undo(u64),
 }
 
-#[derive(Clone, Serialize, Deserialize)]
-pub struct Proposal {
-    pub(crate) version: Version,
-    /// The number of the version that it was made from.
-    pub(crate) parent: u64,
-    /// The digest of a newer version, which the database names and the proposer could not get.
-    pub(crate) skipped: Option<String>,
-    /// Whether the keeper counts only if its database works.
-    pub(crate) needs_database: bool,
-}
-
 /// What a host that wants to join says about itself.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Applicant {
@@ -138,17 +128,6 @@ pub struct Changed {
 pub struct Invited {
     pub token: String,
     pub notes: Vec<String>,
-}
-
-/// Why a request was not carried out.
-#[derive(Debug, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
-    /// Nothing was done, and another host may do better.
-    #[error("{0}")]
-    NotHere(String),
-    /// Asking another host would not help, or could do it twice.
-    #[error("{0}")]
-    Final(String),
 }
 
 impl Changed {

@@ -267,15 +267,13 @@ impl State<'_> {
         self.write(&format!("{PROPOSAL}{}", crate::system::random_text()?), proposal)
     }
 
-    /// Finds a kept version that was made from the version `own` or a newer one.
-    pub(crate) fn proposal(&self, digest: &str, own: u64) -> Option<Version> {
-        let mut usable = self.proposals().filter(|(_, proposal)| proposal.parent >= own);
-        usable.find(|(_, proposal)| proposal.version.digest == digest).map(|(_, proposal)| proposal.version)
+    pub(crate) fn kept(&self) -> Vec<Proposal> {
+        self.proposals().map(|(_, proposal)| proposal).collect()
     }
 
     /// Deletes the kept versions that were made from an older one than `own`. They would undo changes.
     pub(crate) fn drop_proposals(&self, own: u64) {
-        for (path, _) in self.proposals().filter(|(_, proposal)| proposal.parent < own) {
+        for (path, _) in self.proposals().filter(|(_, proposal)| proposal.is_outdated(own)) {
             // The next version tries again.
             drop(fs::remove_file(path));
         }

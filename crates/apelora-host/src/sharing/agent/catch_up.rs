@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use apelora_sharing::restore::supersedes;
-use apelora_sharing::{
-    Head, HostKey, REPORT_INTERVAL, REPORT_LIFETIME, Role, Shared, Standing, Version, newest_trusted,
-};
+use apelora_sharing::agreement::{Follow, follow, kept_version};
+use apelora_sharing::{Head, HostKey, REPORT_INTERVAL, Role, Shared, Standing, Version, newest_of_use};
 use tracing::warn;
 
 use super::{Agent, lock};
@@ -49,26 +47,13 @@ impl Agent {
     pub(super) async fn follow(&self, shared: Option<&Shared>) -> Result<(), Refusal> {
         let (joined, head) = (self.joined(), shared.map(|shared| &shared.head));
         let own = &joined.version;
-        let foreign = shared.filter(|shared| shared.head.installation != own.installation);
-        let is_in_force = |it: &&Shared| {
-            it.age <= REPORT_LIFETIME
-                || it.newest_supplied().is_some()
-                || supersedes(&it.head.installation, &own.installation)
-        };
-        if let Some(other) = foreign.filter(is_in_force) {
-            let hosts: Vec<_> = other.head.hosts.keys().map(String::as_str).collect();
-            return Err(Refusal::Final(format!(
-                "another configuration is shared through this database, on {}; join it with a token from `apelora host add` there",
-                hosts.join(", ")
-            )));
-        }
-        match head.filter(|head| head.may_follow(own)) {
-            Some(head) if head.digest == own.digest => *lock(&self.problem) = None,
-            Some(head) => match self.state().proposal(&head.digest, own.number) {
+        match follow(own, shared)? {
+            Follow::Stay => *lock(&self.problem) = None,
+            Follow::Get(head) => match kept_version(self.state().kept(), &head.digest, own) {
                 Some(version) => self.install_newer(&joined, version).await,
                 None => self.ask_peers(Some(head)).await,
             },
-            None => {
+            Follow::Correct => {
                 // Another host may have a version that is newer still.
                 self.ask_peers(None).await;
                 let own = self.joined().version.head();
@@ -95,14 +80,9 @@ impl Agent {
         let (own, roster) = (&joined.version, joined.version.roster());
         let others = joined.other_workers();
         let answers = self.link.ask_all::<Standing>(others, Request::Standing).await;
-        // After a restored backup, two versions can have one number. The database decides between them.
-        let is_of_use =
-            |it: &Standing| it.number > own.number || head.is_some_and(|head| head.digest == it.digest);
         let answers =
             answers.into_iter().filter_map(|(name, answer)| Some((roster.hosts[&name].key, answer.ok()?)));
-        let answers: Vec<_> = answers.filter(|(_, standing)| is_of_use(standing)).collect();
-        let Some(index) = newest_trusted(own.number.saturating_sub(1), &answers) else { return };
-        let (key, standing) = &answers[index];
+        let Some((key, standing)) = newest_of_use(own, head, answers.collect()) else { return };
         if !standing.keys.contains(&HostKey::from(self.link.0.fingerprint())) {
             warn!(
                 target: LOG,
@@ -110,7 +90,7 @@ impl Agent {
             );
             return self.install_newer(&joined, own.restricted(|_| false)).await;
         }
-        let Some((name, host)) = roster.find(*key) else { return };
+        let Some((name, host)) = roster.find(key) else { return };
         match self.link.ask::<Version>((host.address, host.key), &Request::Fetch, SHORT).await {
             Ok(version) if version.installation == own.installation && version.number >= standing.number => {
                 self.install_newer(&joined, version).await;

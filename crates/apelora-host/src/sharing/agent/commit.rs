@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use apelora_maintenance::Authority;
+use apelora_sharing::agreement::{is_kept, keep};
 use apelora_sharing::{Head, HostReport, Items, Role, Version, edits_between, keepers};
 use tokio::task::block_in_place;
 
@@ -100,31 +101,10 @@ impl Agent {
 
     /// Has most keepers store `next`. Returns false if one of them has a version that this host lacks.
     async fn have_kept(&self, current: &Version, next: &Version, head: &Head) -> Result<bool, Refusal> {
-        let (before, after) = (current.roster(), next.roster());
-        let (keepers, needed) = keepers(&before, &after);
-        let proposal = Proposal {
-            version: next.clone(),
-            parent: current.number,
-            skipped: (head.digest != current.digest).then(|| head.digest.clone()),
-            needs_database: keepers.len() < before.workers().count(),
-        };
-        let total = keepers.len();
+        let (keepers, needed) = keepers(&current.roster(), &next.roster());
+        let proposal = Proposal::new(current, next, head);
         let answers = self.link.ask_all::<()>(keepers, Request::Keep(Box::new(proposal))).await;
-        if answers.values().any(|answer| matches!(answer, Err(Refusal::Final(_)))) {
-            return Ok(false);
-        }
-        let causes: Vec<_> = answers
-            .iter()
-            .filter_map(|(name, it)| Some(format!(" {name}: {}.", it.as_ref().err()?)))
-            .collect();
-        if total - causes.len() >= needed {
-            return Ok(true);
-        }
-        Err(Refusal::Final(format!(
-            "nothing was changed, because it needs a majority of the workers' hosts that stay: {needed} of {total}.{} Bring \
-             them back, or remove those that are lost with `apelora host remove`",
-            causes.concat()
-        )))
+        is_kept(&answers, needed)
     }
 
     /// Names `next` in the database, and installs it. Returns false if another change came first.
@@ -170,17 +150,9 @@ impl Agent {
         self.database.run(SWAP_TIMEOUT, swap).await
     }
 
-    /// Keeps another host's proposal. A [`Refusal::Final`] says that it would overwrite a newer version.
+    /// Keeps another host's proposal.
     pub(super) async fn keep(&self, proposal: &Proposal) -> Result<(), Refusal> {
-        let own = &self.joined().version;
-        let has_skipped =
-            |digest: &String| own.digest == *digest || self.state().proposal(digest, own.number).is_some();
-        if own.number > proposal.parent || proposal.skipped.as_ref().is_some_and(has_skipped) {
-            return Err(Refusal::Final("it has a newer version".to_owned()));
-        }
-        if !proposal.version.is_whole() || proposal.version.installation != own.installation {
-            return Err(Refusal::NotHere("the version is damaged".to_owned()));
-        }
+        keep(&self.joined().version, self.state().kept(), proposal)?;
         if proposal.needs_database {
             self.database.shared().await?;
         }
