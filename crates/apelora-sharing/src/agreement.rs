@@ -116,3 +116,6 @@ pub fn is_kept(answers: &BTreeMap<String, Result<(), Refusal>>, needed: usize) -
         causes.concat()
     )))
 }
+
+#[cfg(test)]
+mod tests;
