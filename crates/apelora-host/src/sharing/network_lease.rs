@@ -93,7 +93,7 @@ pub(crate) fn restore(files: &Files) -> Result<bool, CommandError> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use apelora_lease::roster::{self, Member};
     use apelora_sharing::{Edits, Host, HostKey, Items, Role};
 
@@ -134,7 +134,7 @@ mod tests {
         Joined { name: "s1".into(), version: Version::first("site".into(), items, "k".into()) }
     }
 
-    fn host(root: &std::path::Path) -> Files {
+    pub(crate) fn host(root: &std::path::Path) -> Files {
         let installation = Installation::new(&vec![("APELORA_INSTALL_ROOT".into(), root.into())]);
         fs::create_dir_all(installation.file("")).unwrap();
         fs::write(installation.file("apelora.toml"), "").unwrap();
@@ -147,7 +147,7 @@ mod tests {
         files
     }
 
-    fn install(files: &Files, joined: &Joined) {
+    pub(crate) fn install(files: &Files, joined: &Joined) {
         Install { joined, edits: &Edits::new(), expected: &Items::new(), restarts: false }
             .run(files)
             .unwrap();

@@ -5,11 +5,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use apelora_http::ClientIdentity;
+use apelora_sharing::agreement::keep;
 use apelora_sharing::{Database, Edits, Host, Invitation, Items, Key, Role, Token, Version, edits_between};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::protocol::Proposal;
+use super::protocol::{Proposal, Refusal};
 use crate::command_error::CommandError;
 use crate::config::Installation;
 use crate::file_update::Staged;
@@ -262,6 +263,13 @@ impl State<'_> {
         self.write(INVITATIONS, &invitations)
     }
 
+    /// An installation stores its version, drops the proposals, and only then makes the version `known` to the agent.
+    /// This reads the files in the opposite order, so it finds the version in one of them.
+    pub(super) fn may_keep(&self, known: &Joined, proposal: &Proposal) -> Result<(), Refusal> {
+        let kept = self.kept();
+        keep(&self.joined_if_whole()?.as_ref().unwrap_or(known).version, kept, proposal)
+    }
+
     /// Keeps a version that may come to count. The file's name must not give its digest away.
     pub(crate) fn keep_proposal(&self, proposal: &Proposal) -> Result<(), CommandError> {
         self.write(&format!("{PROPOSAL}{}", crate::system::random_text()?), proposal)
@@ -337,4 +345,29 @@ impl State<'_> {
 pub fn new_identity() -> Result<String, CommandError> {
     let made = rcgen::generate_simple_self_signed([]).map_err(|error| CommandError::from_error(&error))?;
     Ok(made.cert.pem() + &made.signing_key.serialize_pem())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sharing::network_lease::tests::{host, install};
+
+    #[test]
+    fn a_version_is_not_given_up_while_it_is_being_installed() {
+        let root = tempfile::tempdir().unwrap();
+        let (files, first) = (host(root.path()), Version::first("site".into(), Items::new(), "k".into()));
+        let [confirmed, rival] = [2, 3].map(|number| {
+            let edits = Edits::from([(Key::Other(format!("part {number}")), Some(String::new()))]);
+            first.next(number, 1, &edits, "k".into()).unwrap().unwrap()
+        });
+        let (state, known) = (State(&files), Joined { name: "s1".into(), version: first.clone() });
+        let skipping = Proposal::new(&first, &rival, &confirmed.head());
+        state.may_keep(&known, &skipping).unwrap();
+
+        state.keep_proposal(&Proposal::new(&first, &confirmed, &first.head())).unwrap();
+        assert!(matches!(state.may_keep(&known, &skipping), Err(Refusal::Final(_))));
+        install(&files, &known.with(confirmed));
+        assert!(keep(&known.version, state.kept(), &skipping).is_ok(), "what the agent knows is not enough");
+        assert!(matches!(state.may_keep(&known, &skipping), Err(Refusal::Final(_))));
+    }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use apelora_maintenance::Authority;
-use apelora_sharing::agreement::{is_kept, keep};
+use apelora_sharing::agreement::is_kept;
 use apelora_sharing::{Head, HostReport, Items, Role, Version, edits_between, keepers};
 use tokio::task::block_in_place;
 
@@ -152,7 +152,7 @@ impl Agent {
 
     /// Keeps another host's proposal.
     pub(super) async fn keep(&self, proposal: &Proposal) -> Result<(), Refusal> {
-        keep(&self.joined().version, self.state().kept(), proposal)?;
+        block_in_place(|| self.state().may_keep(&self.joined(), proposal))?;
         if proposal.needs_database {
             self.database.shared().await?;
         }
