@@ -59,7 +59,7 @@ pub struct Remains {
 
 /// How the copy compares with the backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fit {
+enum Fit {
     /// The copy and the backup have the same version of the configuration.
     Same,
     /// The configuration was changed between the backup and the copy.
@@ -78,7 +78,7 @@ impl Remains {
     }
 
     /// Compares the copy with the backup.
-    pub fn fit(&self) -> Fit {
+    fn fit(&self) -> Fit {
         let order = |head: &Head| (restored_at(&head.installation), head.number);
         match (&self.copy, &self.backup) {
             (Some(copy), Some(backup)) if are_related(&copy.installation, &backup.installation) => {
@@ -96,6 +96,34 @@ impl Remains {
         }
     }
 
+    /// Returns what a person should know, and the mismatches that stop a restore unless they are accepted.
+    pub fn remarks(&self, is_superseded: bool) -> (Vec<String>, Vec<String>) {
+        let (mut notes, mut mismatches) = (Vec::new(), Vec::new());
+        match self.fit() {
+            Fit::Same => {}
+            Fit::CopyIsNewer => notes.push("The copy is newer than the database, so the audit trail lacks its latest changes.".to_owned()),
+            Fit::Unknown => notes.push(
+                "The copy does not say which version of the configuration it has. Afterwards, look for later changes with \
+                 `apelora audit list --action configuration.changed`."
+                    .to_owned(),
+            ),
+            Fit::CopyIsOlder => mismatches.push(
+                "The copy is older than the database, so it may have old passwords, or accounts that were removed. After a restore, \
+                 `apelora audit list --action configuration.changed` names the changes to repeat."
+                    .to_owned(),
+            ),
+            Fit::Foreign => mismatches.push("The copy and the database are from different installations.".to_owned()),
+        }
+        if is_superseded {
+            mismatches.push(
+                "The installation was restored since these files were made, and this would take the cluster from that one. If it \
+                 still runs, join it by a token."
+                    .to_owned(),
+            );
+        }
+        (notes, mismatches)
+    }
+
     /// Whether a head or a worker's report names this host.
     pub fn knows(&self, host: &str) -> bool {
         self.reported.contains(host) || self.heads().any(|head| head.hosts.contains_key(host))
@@ -108,7 +136,7 @@ impl Remains {
         listed.map(|(name, _)| name).chain(&self.reported).chain(unknown).map(String::as_str).collect()
     }
 
-    /// Returns the workers' hosts that have no receipt, and are not `lost`.
+    /// Returns the workers' hosts that have no receipt, and are not `lost`. `own` is this host, if it has left.
     ///
     /// # Errors
     /// Returns a receipt that is mistyped, from another installation, from before yesterday, or from before a restore
@@ -117,9 +145,14 @@ impl Remains {
         &self,
         receipts: &'a [String],
         lost: &[String],
+        own: Option<&String>,
         now: Duration,
     ) -> Result<Vec<&str>, &'a str> {
         let (mut left, day) = (self.workers(), Duration::from_secs(DAY_SECS));
+        // A worker that was stopped at the time of the backup is known only from a shared configuration.
+        if left.is_empty() && lost.is_empty() && own.is_none() && receipts.is_empty() {
+            return Ok(vec!["hosts that the backup does not name"]);
+        }
         for given in receipts {
             let (host, code) = given.rsplit_once('=').unwrap_or_default();
             let time = restored_at(code);
@@ -135,7 +168,7 @@ impl Remains {
             }
             left.remove(host);
         }
-        Ok(left.into_iter().filter(|host| lost.iter().all(|lost| lost != host)).collect())
+        Ok(left.into_iter().filter(|host| lost.iter().chain(own).all(|lost| lost != host)).collect())
     }
 
     /// The id of the lost installation, if it had one.
@@ -172,16 +205,16 @@ mod tests {
             reported: ["by-file".to_owned()].into(),
             accounts: ["s3", "unknown"].map(str::to_owned).into(),
         };
-        assert_eq!(remains.unaccounted(&[], &[], NOW), Ok(vec!["by-file", "s1", "s2", "unknown"]));
+        assert_eq!(remains.unaccounted(&[], &[], None, NOW), Ok(vec!["by-file", "s1", "s2", "unknown"]));
         let receipts =
             [receipt("s1", "a.7", NOW - Duration::from_secs(DAY_SECS)), receipt("by-file", "", NOW)];
         assert_eq!(
-            remains.unaccounted(&receipts, &["s2".to_owned(), "s9".to_owned()], NOW),
+            remains.unaccounted(&receipts, &["s2".to_owned(), "s9".to_owned()], None, NOW),
             Ok(vec!["unknown"])
         );
         let old = receipt("s1", "a", NOW - Duration::from_secs(2 * DAY_SECS));
         for wrong in ["s1".to_owned(), receipt("s1", "b", NOW), receipts[0].replace("s1=", "s2="), old] {
-            assert_eq!(remains.unaccounted(std::slice::from_ref(&wrong), &[], NOW), Err(&*wrong));
+            assert_eq!(remains.unaccounted(std::slice::from_ref(&wrong), &[], None, NOW), Err(&*wrong));
         }
     }
 
@@ -189,7 +222,7 @@ mod tests {
     fn a_receipt_does_not_outlast_the_restore_that_its_host_has_joined() {
         let remains = Remains { backup: head("a.7", 1, &["s1"]), ..Remains::default() };
         let counts =
-            |installation| remains.unaccounted(&[receipt("s1", installation, NOW)], &[], NOW).is_ok();
+            |installation| remains.unaccounted(&[receipt("s1", installation, NOW)], &[], None, NOW).is_ok();
         assert_eq!(["a", "a.6", "a.7", "a.8"].map(counts), [false, false, true, true]);
     }
 

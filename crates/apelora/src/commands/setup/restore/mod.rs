@@ -12,7 +12,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use apelora_lease::Phase;
-use apelora_sharing::restore::{Fit, Remains, restored_at};
+use apelora_sharing::restore::{Remains, restored_at};
 use apelora_sharing::{Items, Key};
 use apelora_worker::enrolment::certificate_name;
 
@@ -151,29 +151,7 @@ fn check_fit(
     cluster: &Cluster,
     is_superseded: bool,
 ) -> Result<Vec<String>, CommandError> {
-    let (mut notes, mut mismatches) = (Vec::new(), Vec::new());
-    match remains.fit() {
-        Fit::Same => {}
-        Fit::CopyIsNewer => notes.push("The copy is newer than the database, so the audit trail lacks its latest changes.".to_owned()),
-        Fit::Unknown => notes.push(
-            "The copy does not say which version of the configuration it has. Afterwards, look for later changes with \
-             `apelora audit list --action configuration.changed`."
-                .to_owned(),
-        ),
-        Fit::CopyIsOlder => mismatches.push(
-            "The copy is older than the database, so it may have old passwords, or accounts that were removed. After a restore, \
-             `apelora audit list --action configuration.changed` names the changes to repeat."
-                .to_owned(),
-        ),
-        Fit::Foreign => mismatches.push("The copy and the database are from different installations.".to_owned()),
-    }
-    if is_superseded {
-        mismatches.push(
-            "The installation was restored since these files were made, and this would take the cluster from that one. If it \
-             still runs, join it by a token."
-                .to_owned(),
-        );
-    }
+    let (mut notes, mut mismatches) = remains.remarks(is_superseded);
     if copy.old.settings.get("incus_url").is_none_or(|urls| urls.contains("unix:")) {
         notes.push(
             "WARNING: the old workers used the cluster's socket, which nobody can withdraw. A lost host must never boot again \
@@ -209,15 +187,11 @@ fn check_ends(
     cluster: &Cluster,
     own: Option<&String>,
 ) -> Result<(), CommandError> {
-    let lost: Vec<_> = args.lost.iter().chain(own).cloned().collect();
-    let unaccounted = remains.unaccounted(&args.ended, &lost, system::unix_time()).map_err(|receipt| {
+    let unaccounted = remains.unaccounted(&args.ended, &args.lost, own, system::unix_time()).map_err(|receipt| {
         refusal(format!(
             "--ended {receipt} is mistyped, too old, or from another installation; repeat `apelora host leave` on that host"
         ))
     })?;
-    // A worker that was stopped at the time of the backup is known only from a shared configuration.
-    let is_unknown = remains.workers().is_empty() && lost.is_empty() && args.ended.is_empty();
-    let unaccounted = if is_unknown { vec!["hosts that the backup does not name"] } else { unaccounted };
     if !unaccounted.is_empty() {
         return Err(refusal(format!(
             "an old worker may still run on {}, and two installations could start an instance twice. On each such host that \
