@@ -150,7 +150,7 @@ impl Remains {
     ) -> Result<Vec<&str>, &'a str> {
         let (mut left, day) = (self.workers(), Duration::from_secs(DAY_SECS));
         // A worker that was stopped at the time of the backup is known only from a shared configuration.
-        if left.is_empty() && lost.is_empty() && own.is_none() && receipts.is_empty() {
+        if left.is_empty() && lost.is_empty() && receipts.is_empty() {
             return Ok(vec!["hosts that the backup does not name"]);
         }
         for given in receipts {
@@ -216,6 +216,21 @@ mod tests {
         for wrong in ["s1".to_owned(), receipt("s1", "b", NOW), receipts[0].replace("s1=", "s2="), old] {
             assert_eq!(remains.unaccounted(std::slice::from_ref(&wrong), &[], None, NOW), Err(&*wrong));
         }
+    }
+
+    #[test]
+    fn a_host_that_has_left_does_not_answer_for_unnamed_ones() {
+        let (unnamed, own) = (Remains::default(), "s1".to_owned());
+        for own in [None, Some(&own)] {
+            assert_eq!(
+                unnamed.unaccounted(&[], &[], own, NOW),
+                Ok(vec!["hosts that the backup does not name"])
+            );
+            assert_eq!(unnamed.unaccounted(&[], &["s2".to_owned()], own, NOW), Ok(vec![]));
+            assert_eq!(unnamed.unaccounted(&[receipt("s1", "", NOW)], &[], own, NOW), Ok(vec![]));
+        }
+        let named = Remains { backup: head("a", 3, &["s1"]), ..Remains::default() };
+        assert_eq!(named.unaccounted(&[], &[], Some(&own), NOW), Ok(vec![]));
     }
 
     #[test]
