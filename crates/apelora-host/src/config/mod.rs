@@ -48,7 +48,8 @@ pub(crate) use setting::BMC_SECRET_PREFIX;
 pub use setting::{CONFIG_FILE_ENV, SettingSpec};
 pub use user::UserOptions;
 pub use worker::{
-    BmcCheckOptions, BmcSettings, LeaseCheckOptions, LeaseHostsOptions, WorkerOptions, WorkerSettings,
+    BmcCheckOptions, BmcSettings, StorageLeaseCheckOptions, StorageLeaseHostsOptions, WorkerOptions,
+    WorkerSettings,
 };
 
 /// Environment variables: names and values.
@@ -77,8 +78,8 @@ static READERS: [Reader; 11] = [
     ("gateway", GatewayOptions::settings),
     ("worker", WorkerOptions::settings),
     ("bmc add, bmc check, bmc certificate", BmcCheckOptions::settings),
-    ("lease check", LeaseCheckOptions::settings),
-    ("lease hosts", LeaseHostsOptions::settings),
+    ("lease check", StorageLeaseCheckOptions::settings),
+    ("lease hosts", StorageLeaseHostsOptions::settings),
     ("member work, bmc map", IncusConfig::settings),
     ("db, adopt", DatabaseOptions::settings),
     ("node, history, member, bmc trust, fence explain, audit, settings", ClientSettings::settings),

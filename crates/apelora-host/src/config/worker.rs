@@ -93,7 +93,7 @@ settings! {
 
 settings! {
     /// Settings for reading the members' storage leases.
-    struct LeaseSettings {
+    struct StorageLeaseSettings {
         /// JSON file that lists the sanlock lockspaces and each member's host ids, and says which members
         /// have a watchdog. If unset, storage leases are not read
         sanlock_hosts: Option<PathBuf> = Example("/etc/apelora/sanlock-hosts.json"), "FILE", RawValues::readable_file;
@@ -131,7 +131,7 @@ pub struct WorkerOptions {
     pub limits: Limits,
     pub incus: IncusConfig,
     pub bmcs: BmcSettings,
-    pub leases: LeaseSettings,
+    pub storage_leases: StorageLeaseSettings,
     pub sanlock: SanlockSettings,
     pub log: LogSettings,
 }
@@ -140,7 +140,7 @@ impl Configuration for WorkerOptions {
     fn settings() -> Vec<&'static SettingSpec> {
         let files = [
             BmcSettings::settings(),
-            LeaseSettings::settings(),
+            StorageLeaseSettings::settings(),
             SanlockSettings::settings(),
             LogSettings::settings(),
         ]
@@ -151,10 +151,10 @@ impl Configuration for WorkerOptions {
 
     fn build(values: &RawValues) -> Result<Self, UsageError> {
         let worker = WorkerSettings::build(values)?;
-        let leases = LeaseSettings::build(values)?;
-        if leases.sanlock_takeover && leases.sanlock_hosts.is_none() {
+        let storage_leases = StorageLeaseSettings::build(values)?;
+        if storage_leases.sanlock_takeover && storage_leases.sanlock_hosts.is_none() {
             return Err(values.invalid(
-                LeaseSettings::sanlock_takeover(),
+                StorageLeaseSettings::sanlock_takeover(),
                 "no locks can be taken over without the members' host ids",
                 "set sanlock_hosts (APELORA_SANLOCK_HOSTS); `apelora lease hosts` prints its file",
             ));
@@ -167,7 +167,7 @@ impl Configuration for WorkerOptions {
             limits: Limits::configured(fence_after, pass_interval, boot_time).map_err(UsageError::new)?,
             incus: IncusConfig::build(values)?,
             bmcs: BmcSettings::build(values)?,
-            leases,
+            storage_leases,
             sanlock: SanlockSettings::build(values)?,
             log: LogSettings::build(values)?,
         })
@@ -315,8 +315,8 @@ impl Configuration for BmcCheckOptions {
 
 /// Configuration of `apelora lease check`.
 #[derive(Debug, Clone)]
-pub struct LeaseCheckOptions {
-    pub leases: LeaseSettings,
+pub struct StorageLeaseCheckOptions {
+    pub storage_leases: StorageLeaseSettings,
     pub sanlock: SanlockSettings,
     /// The database in which the worker recorded live storage leases, or `None` if the user named no
     /// database.
@@ -324,10 +324,10 @@ pub struct LeaseCheckOptions {
     pub log: LogSettings,
 }
 
-impl Configuration for LeaseCheckOptions {
+impl Configuration for StorageLeaseCheckOptions {
     fn settings() -> Vec<&'static SettingSpec> {
         [
-            LeaseSettings::settings(),
+            StorageLeaseSettings::settings(),
             SanlockSettings::settings(),
             DatabaseSettings::settings(),
             LogSettings::settings(),
@@ -336,10 +336,10 @@ impl Configuration for LeaseCheckOptions {
     }
 
     fn build(values: &RawValues) -> Result<Self, UsageError> {
-        values.text(LeaseSettings::sanlock_hosts())?;
+        values.text(StorageLeaseSettings::sanlock_hosts())?;
         let database = DatabaseSettings::build(values)?;
         Ok(Self {
-            leases: LeaseSettings::build(values)?,
+            storage_leases: StorageLeaseSettings::build(values)?,
             sanlock: SanlockSettings::build(values)?,
             database: values.is_explicit(DatabaseSettings::database_url()).then_some(database),
             log: LogSettings::build(values)?,
@@ -349,12 +349,12 @@ impl Configuration for LeaseCheckOptions {
 
 /// Configuration of `apelora lease hosts`.
 #[derive(Debug, Clone)]
-pub struct LeaseHostsOptions {
+pub struct StorageLeaseHostsOptions {
     pub sanlock: SanlockSettings,
     pub incus: IncusConfig,
 }
 
-impl Configuration for LeaseHostsOptions {
+impl Configuration for StorageLeaseHostsOptions {
     fn settings() -> Vec<&'static SettingSpec> {
         [SanlockSettings::settings(), IncusConfig::settings()].concat()
     }

@@ -68,7 +68,7 @@ pub(super) fn admitted(
         Some(old) => forget_bmc(&mut items, old, installation),
         None => None,
     };
-    if let Some(text) = &applicant.lease_end {
+    if let Some(text) = &applicant.network_lease_end {
         let end = apelora_lease::Roster::parse(text).map_err(|problem| problem.to_string())?;
         if network_lease::needs_end(network_lease::roster_of(version)?.as_ref(), &end)? {
             items.insert(Key::NetworkLease, text.clone());

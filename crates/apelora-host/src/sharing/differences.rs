@@ -29,7 +29,7 @@ pub fn describe(installation: &Installation, before: &Items, after: &Items) -> V
             _ if Some(&key) == users.as_ref() => within(accounts),
             _ if Some(&key) == map.as_ref() => within(bmcs),
             _ if key == Key::NetworkLease => {
-                Vec::from_iter(after.get(&key).and_then(|text| lease_step(text)))
+                Vec::from_iter(after.get(&key).and_then(|text| network_lease_step(text)))
             }
             (None, Some(Role::Worker)) => vec![format!("adds {key}, with a worker")],
             (Some(Role::Member), Some(Role::Worker)) => vec![format!("gives {key} a worker")],
@@ -44,7 +44,7 @@ pub fn describe(installation: &Installation, before: &Items, after: &Items) -> V
     phrases
 }
 
-fn lease_step(roster: &str) -> Option<String> {
+fn network_lease_step(roster: &str) -> Option<String> {
     let roster = Roster::parse(roster).ok()?;
     let names = Vec::from_iter(roster.members.iter().map(|member| member.name.as_str())).join(", ");
     Some(match roster.phase {

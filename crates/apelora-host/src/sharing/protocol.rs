@@ -94,8 +94,8 @@ pub struct Applicant {
     /// Its Unix time.
     pub time: Duration,
     /// If it has a roster of the network lease from another installation: a newer one that is off.
-    #[serde(default)]
-    pub lease_end: Option<String>,
+    #[serde(default, rename = "lease_end")]
+    pub network_lease_end: Option<String>,
     /// The installation whose configuration it has.
     #[serde(default)]
     pub installation: Option<String>,

@@ -6,7 +6,7 @@ use apelora_worker::IncusConfig;
 use clap::{Args, Subcommand};
 
 use super::common_args::{CommonArgs, ConfigArgs};
-use crate::config::{BmcCheckOptions, LeaseCheckOptions, LeaseHostsOptions, WorkerOptions};
+use crate::config::{BmcCheckOptions, StorageLeaseCheckOptions, StorageLeaseHostsOptions, WorkerOptions};
 
 /// Options of `worker`.
 #[derive(Debug, Args)]
@@ -115,10 +115,10 @@ pub(crate) enum LeaseCommand {
     /// Show the storage leases of all members, and whether they could prove a member off. Changes nothing.
     ///
     /// Run it on the worker's host. The exit code is 1 if a lockspace cannot be read.
-    Check(CommonArgs<LeaseCheckOptions>),
+    Check(CommonArgs<StorageLeaseCheckOptions>),
     /// Print a file for sanlock_hosts, worked out from the cluster and the names in the leases. Changes nothing.
     ///
     /// Run it on the worker's host while all servers are up. Read the file before you use it, and attest the
     /// watchdogs in it. The exit code is 1 if something was left out because it is not certain.
-    Hosts(ConfigArgs<LeaseHostsOptions>),
+    Hosts(ConfigArgs<StorageLeaseHostsOptions>),
 }

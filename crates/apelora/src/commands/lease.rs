@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::{server, worker};
 use crate::cli::{CommonArgs, LeaseCommand};
 use crate::command_error::CommandError;
-use crate::config::{DatabaseSettings, EnvVars, LeaseCheckOptions, Loaded};
+use crate::config::{DatabaseSettings, EnvVars, Loaded, StorageLeaseCheckOptions};
 use crate::output::{print, print_message, terminal_width};
 use crate::printable::printable;
 use crate::table::{Fit, Table};
@@ -29,11 +29,11 @@ pub(super) fn run(command: LeaseCommand, environment: EnvVars) -> Result<(), Com
     }
 }
 
-fn check(args: CommonArgs<LeaseCheckOptions>, environment: EnvVars) -> Result<(), CommandError> {
+fn check(args: CommonArgs<StorageLeaseCheckOptions>, environment: EnvVars) -> Result<(), CommandError> {
     let format = args.output.format;
     let Loaded { config, account, .. } = args.config.load_installed(environment)?;
     logging::init(&config.log);
-    let hosts = worker::lease_hosts(config.leases.sanlock_hosts.as_deref())?;
+    let hosts = worker::lease_hosts(config.storage_leases.sanlock_hosts.as_deref())?;
     let runtime = system::single_thread_runtime()?;
     let current = runtime.block_on(read_leases(config.sanlock.sanlock_socket));
     let problems = current.problems_by_lockspace(&hosts);
@@ -47,7 +47,7 @@ fn check(args: CommonArgs<LeaseCheckOptions>, environment: EnvVars) -> Result<()
     let rows = watch.report_rows(&hosts, recorded.as_ref(), &problems);
     print(format, &render(&rows), &rows)?;
     // The rows say all else, and only the worker knows which members run.
-    if config.leases.sanlock_takeover && problems.is_empty() {
+    if config.storage_leases.sanlock_takeover && problems.is_empty() {
         watch.problems(&hosts, &[], true).iter().for_each(|problem| print_message(&printable(problem)));
     }
     if problems.is_empty() { Ok(()) } else { Err(CommandError::AlreadyReported) }

@@ -7,12 +7,15 @@ use serde_json::{Value, json};
 use super::lease::read_leases;
 use crate::cli::ConfigArgs;
 use crate::command_error::CommandError;
-use crate::config::{EnvVars, LeaseHostsOptions};
+use crate::config::{EnvVars, StorageLeaseHostsOptions};
 use crate::output::{print_message, print_raw};
 use crate::printable::printable;
 use crate::system::single_thread_runtime;
 
-pub(super) fn run(args: ConfigArgs<LeaseHostsOptions>, environment: EnvVars) -> Result<(), CommandError> {
+pub(super) fn run(
+    args: ConfigArgs<StorageLeaseHostsOptions>,
+    environment: EnvVars,
+) -> Result<(), CommandError> {
     let (config, _) = args.load(environment)?;
     let runtime = single_thread_runtime()?;
     let leases = runtime.block_on(read_leases(config.sanlock.sanlock_socket));

@@ -23,7 +23,7 @@ use crate::{filesystem, logging, signals, system, systemd};
 pub(super) fn run(args: WorkerArgs, environment: &EnvVars) -> Result<(), CommandError> {
     let (settings, provenance) = args.config.load_for_service(environment.clone())?;
     let warning = filesystem::check(&settings.database.database_url)?;
-    let leases = lease_hosts(settings.leases.sanlock_hosts.as_deref())?;
+    let leases = lease_hosts(settings.storage_leases.sanlock_hosts.as_deref())?;
     logging::init(&settings.log);
     logging::log_settings(&provenance);
     if let Some(warning) = warning {
@@ -152,7 +152,7 @@ pub(super) fn worker_config(
         database_runs_on: settings.worker.database_runs_on.clone(),
         leases,
         sanlock_socket: settings.sanlock.sanlock_socket,
-        take_over_locks: settings.leases.sanlock_takeover,
+        take_over_locks: settings.storage_leases.sanlock_takeover,
         dry_run,
         dry_run_setting: settings.worker.dry_run,
         effective_settings: provenance.effective,

@@ -31,7 +31,7 @@ fn defaults_watch_the_cluster_of_this_host_and_switch_nothing_off() {
     assert_eq!(config.bmcs.bmc_map, None);
     assert!(!config.bmcs.bmc_allow_lab && !config.worker.failure_domain_rule);
     assert_eq!(config.bmcs.lab_san_vms, ["apelora-san"]);
-    assert_eq!(config.leases.sanlock_hosts, None);
+    assert_eq!(config.storage_leases.sanlock_hosts, None);
 }
 
 const URLS: &str = "https://s1,https://10.0.0.2:9443, https://[fd00::4]:444/";
@@ -148,7 +148,7 @@ fn checks_need_their_file() {
     let line = load::<BmcCheckOptions>(&sources).map(|_| ()).unwrap_err().to_string();
     assert_eq!(line, "bmc_map: not set; set APELORA_BMC_MAP or --bmc-map, or run `apelora setup` as root");
     let sources = Sources { file: None, environment: none(), flags: Vec::new() };
-    let line = load::<LeaseCheckOptions>(&sources).map(|_| ()).unwrap_err().to_string();
+    let line = load::<StorageLeaseCheckOptions>(&sources).map(|_| ()).unwrap_err().to_string();
     assert_eq!(line, "sanlock_hosts: not set; set APELORA_SANLOCK_HOSTS or --sanlock-hosts");
 }
 

@@ -86,7 +86,7 @@ impl Joining {
             mariadb: mariadb::installed_or_offered(),
             time: system::unix_time(),
             name,
-            lease_end: None,
+            network_lease_end: None,
             installation: past.installed.as_ref().map(|own| own.installation.clone()),
         };
         let (mut joining, pem) = (Self { token, applicant, past }, new_identity()?);
@@ -107,7 +107,7 @@ impl Joining {
         }
         let mut plan = Plan::default();
         if let Some(roster) = joining.past.foreign_roster(&offer).cloned() {
-            joining.applicant.lease_end = Some(orphaned::successor(&roster)?);
+            joining.applicant.network_lease_end = Some(orphaned::successor(&roster)?);
             plan.steps.extend((roster.phase != Phase::Off).then_some(Step::ReleaseLease(roster)));
         }
         if !offer.differences.is_empty() {
