@@ -111,10 +111,7 @@ async fn read_nodes(client: &Client, nodes: &[String], fields: &[&str]) -> Resul
 }
 
 /// Warns if Ironic has begun work on any of `nodes`. A power lock refuses only new requests.
-pub(super) fn warn_if_busy(client: &Client, nodes: &[String], format: Format) {
-    if format != Format::Text {
-        return;
-    }
+pub(super) fn warn_if_busy(client: &Client, nodes: &[String]) {
     let fields = ["provision_state", "target_provision_state", "target_power_state"];
     for node in api_client::block_on(read_nodes(client, nodes, &fields)).unwrap_or_default() {
         let [state, target, power] = fields.map(|field| node.text(field));

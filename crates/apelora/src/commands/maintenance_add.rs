@@ -79,7 +79,7 @@ pub(super) fn run(args: MaintenanceAddArgs, environment: EnvVars) -> Result<(), 
     }
     match request.entry_type.as_str() {
         _ if dry_run => {}
-        POWER_LOCK => maintenance::warn_if_busy(&client, &nodes, format),
+        POWER_LOCK => maintenance::warn_if_busy(&client, &nodes),
         _ => maintenance::warn_if_not_power_locked(&client, &nodes, format),
     }
     result

@@ -517,7 +517,7 @@ fn a_power_lock_warns_of_work_that_ironic_has_begun() {
         let fields = format!("provision_state = '{state}', target_provision_state = 'available'");
         sql(site.0.server(), &format!("UPDATE nodes SET {fields} WHERE name = '{node}'"));
     }
-    for nodes in ["n1", "n1 n2 n3"] {
+    for nodes in ["n1", "n1 n2 n3", "n1 --format json"] {
         let warning = site.run("anna", &format!("add {nodes} --type power_lock"), 0).err;
         assert!(
             warning.contains("at work on n1 (clean wait)") && warning.matches("at work").count() == 1,
