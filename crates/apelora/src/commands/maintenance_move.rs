@@ -1,7 +1,5 @@
 //! `apelora node maintenance move`: gives the caller's windows other times.
 
-use std::cell::Cell;
-
 use apelora_client::api::{EntryFilter, MaintenanceEntry, NewMaintenanceEntry};
 use apelora_client::{Client, ClientError};
 use apelora_maintenance::Outcome;
@@ -28,8 +26,6 @@ struct Move {
     until: Option<String>,
     dry_run: bool,
     context: TimeContext,
-    /// The new times of the last window.
-    shown: Cell<Option<Period>>,
 }
 
 pub(super) fn run(args: MaintenanceMoveArgs, environment: EnvVars) -> Result<(), CommandError> {
@@ -38,7 +34,7 @@ pub(super) fn run(args: MaintenanceMoveArgs, environment: EnvVars) -> Result<(),
     let period =
         context.period(from.as_deref(), until.as_deref(), context.now).map_err(CommandError::usage)?;
     context.check_passed_start(from.as_deref(), until.as_deref(), period).map_err(CommandError::usage)?;
-    let change = Move { reference, window, from, until, dry_run, context, shown: Cell::default() };
+    let change = Move { reference, window, from, until, dry_run, context };
     let (client, format) = api_client::create(common, environment)?;
     api_client::block_on(client.require_maintenance_1_1("windows"))?;
     let is_named = change.reference.is_some() || change.window.is_some();
@@ -48,7 +44,10 @@ pub(super) fn run(args: MaintenanceMoveArgs, environment: EnvVars) -> Result<(),
     let nodes = maintenance_bulk::select(&client, nodes, selection)?;
     let results =
         maintenance_bulk::run(format, &nodes, dry_run, async |node: &str| change.apply(&client, node).await)?;
-    let local = change.shown.get().and_then(|period| change.context.in_local_time(period));
+    let local = results.iter().rev().find_map(|result| result.window.as_ref()).and_then(|moved| {
+        let from = moved.from().filter(|_| moved.is_planned()).and_then(parse_iso);
+        change.context.in_local_time(Period { from, until: moved.until().and_then(parse_iso) })
+    });
     if let Some(local) = local.filter(|_| format == Format::Text) {
         print_message(&local);
     }
@@ -99,8 +98,6 @@ impl Move {
             },
         };
         let moved = MaintenanceEntry { extra, ..window.clone() };
-        let from = moved.from().filter(|_| moved.is_planned()).and_then(parse_iso);
-        self.shown.set(Some(Period { from, until: moved.until().and_then(parse_iso) }));
         let [new, old] = [&moved, window].map(|window| entry_text::times(window).unwrap_or_default());
         let result = match new == old {
             true => NodeResult::new(node, NodeOutcome::Unchanged, new),
