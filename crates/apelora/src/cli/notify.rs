@@ -69,3 +69,17 @@ fn kind_parser() -> impl TypedValueParser<Value = TargetKind> {
     PossibleValuesParser::new(TargetKind::ALL.iter().map(|kind| kind.as_str()))
         .try_map(|name| name.parse::<TargetKind>())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_help_names_the_interval_of_a_heartbeat() {
+        let help = NotifyAddArgs::augment_args(clap::Command::new("add")).render_help().to_string();
+        assert!(
+            help.contains(&format!("every {} s", apelora_notify::HEARTBEAT_INTERVAL.as_secs())),
+            "{help}"
+        );
+    }
+}

@@ -72,7 +72,7 @@ fn add(args: NotifyAddArgs, environment: EnvVars) -> Result<(), CommandError> {
     }
     let Target { name, host, .. } = &added;
     let next = if kind == TargetKind::Heartbeat {
-        "It is called every 50 s while Apelora works"
+        &format!("It is called every {} s while Apelora works", apelora_notify::HEARTBEAT_INTERVAL.as_secs())
     } else {
         "A first message is on its way"
     };
