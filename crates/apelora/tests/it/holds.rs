@@ -6,7 +6,7 @@ use apelora_maintenance::json::parse_iso;
 use serde_json::{Value, json};
 
 use crate::command::{CommandOutput, apelora};
-use crate::members::sql;
+use crate::nodes::sql;
 use crate::running::{request, until};
 use crate::terminal::{run_in_terminal, terminal, widest};
 use crate::work::Operators;

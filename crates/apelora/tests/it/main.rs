@@ -5,6 +5,7 @@
 
 mod accounts;
 mod adopt;
+mod audit;
 mod backup;
 mod bmc;
 mod certificate_renewal;

@@ -249,7 +249,7 @@ fn uuids_and_times_may_have_their_usual_spellings() {
 
     // Another client may have stored a UUID without dashes. That node is still found as typed.
     server.ok(&["node", "create", "--driver", "fake-hardware", "--name", "plain"]);
-    crate::members::sql(&server, &format!("UPDATE nodes SET uuid = '{typed}' WHERE name = 'plain'"));
+    crate::nodes::sql(&server, &format!("UPDATE nodes SET uuid = '{typed}' WHERE name = 'plain'"));
     assert_eq!(server.ok(&["node", "show", typed, "-f", "json"]).json()["name"], "plain");
 }
 

@@ -1,4 +1,4 @@
-//! Tests the member, audit and settings commands against a real `apelora server`. The tests fill the database
+//! Tests the commands that show or answer a worker's report, against a real `apelora server`. The tests fill the database
 //! as a worker would.
 
 use std::io::{Read as _, Write as _};
@@ -25,7 +25,7 @@ use apelora_store::{DatabaseUrl, LeaderConfig, LeaderHandle, Store, StoreConfig}
 use serde_json::{Value, json};
 
 use crate::command::{apelora, run, run_with_input};
-use crate::nodes::TestServer;
+use crate::nodes::{TestServer, sql};
 use crate::terminal::{run_in_terminal, terminal, widest};
 
 /// An API server, plus a handle for writing to its database as the leading worker.
@@ -489,67 +489,6 @@ fn a_distrusted_bmc_is_trusted_again() {
     assert_eq!(fixture.member("s1")["distrusted"], false);
     let again = server.ok(&[&trust[..], &["--format", "json"]].concat()).json();
     assert_eq!(again, json!({"member": "s1", "was_distrusted": false}));
-}
-
-#[test]
-fn the_trail_is_read_whole_in_every_form() {
-    let server = TestServer::start(&[]);
-    // Insert more rows than fit on one page.
-    let rows: Vec<String> = (0..2_500)
-        .map(|row| {
-            format!(
-                "('u{row}', '2026-01-01 00:00:00.000000', 'somebody', '', 'system', 'cluster.member.fenced', 'success', 's{}', \
-                 'row {row}{}', '{{}}')",
-                row % 2,
-                if row % 100 == 0 { "\r\nand, \"more\" \u{1b}[2J" } else { "" }
-            )
-        })
-        .collect();
-    let columns = "uuid, at, \"user\", project, scope, action, outcome, member, summary, evidence";
-    sql(&server, &format!("INSERT INTO apelora_audit ({columns}) VALUES {}", rows.join(", ")));
-
-    let json = server.ok(&["audit", "list", "--format", "json"]).json();
-    let json = json.as_array().unwrap();
-    assert_eq!(json.len(), 2_500);
-    let lines = server.ok(&["audit", "list", "--format", "jsonl"]).out;
-    let read: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    assert_eq!(read, *json);
-    let csv = server.ok(&["audit", "list", "--format", "csv"]).out;
-    assert_eq!(csv.matches("seq,uuid,at").count(), 1, "one line of headings");
-    assert_eq!(csv.matches(",somebody,").count(), 2_500);
-    let table = server.ok(&["audit", "list"]).out;
-    assert_eq!(table.lines().count(), 2_501);
-    assert!(!table.contains('\u{1b}'));
-
-    for (arguments, wanted) in [
-        (&["--limit", "1200"][..], 1_200),
-        (&["--limit", "7"], 7),
-        (&["--member", "s1"], 1_250),
-        (&["--member", "s1", "--limit", "1001"], 1_001),
-        (&["--actor", "nobody"], 0),
-        (&["--outcome", "failed"], 0),
-        (&["--until", "2026-01-01"], 0),
-    ] {
-        let of = |format: &str| server.ok(&[&["audit", "list", "--format", format], arguments].concat()).out;
-        let json: Value = serde_json::from_str(&of("json")).unwrap();
-        assert_eq!(json.as_array().unwrap().len(), wanted, "{arguments:?}");
-        assert_eq!(of("jsonl").lines().count(), wanted, "{arguments:?}");
-        assert_eq!(of("csv").matches(",somebody,").count(), wanted, "{arguments:?}");
-    }
-    let newest = server.ok(&["audit", "list", "--newest-first", "--limit", "1", "--format", "json"]).json();
-    assert_eq!(newest[0]["summary"], "row 2499");
-    assert!(server.refused(&["audit", "list", "--from", "lately"]).contains("from"));
-}
-
-pub(crate) fn sql(server: &TestServer, statement: &str) {
-    use sqlx::Connection as _;
-    let url = format!("sqlite://{}", server.dir.path().join("apelora.db").display());
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async {
-        let mut conn = sqlx::SqliteConnection::connect(&url).await.unwrap();
-        sqlx::raw_sql(sqlx::AssertSqlSafe(statement.to_owned())).execute(&mut conn).await.unwrap();
-        conn.close().await.unwrap();
-    });
 }
 
 #[test]

@@ -43,6 +43,17 @@ impl TestServer {
     }
 }
 
+pub(crate) fn sql(server: &TestServer, statement: &str) {
+    use sqlx::Connection as _;
+    let url = format!("sqlite://{}", server.dir.path().join("apelora.db").display());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let mut conn = sqlx::SqliteConnection::connect(&url).await.unwrap();
+        sqlx::raw_sql(sqlx::AssertSqlSafe(statement.to_owned())).execute(&mut conn).await.unwrap();
+        conn.close().await.unwrap();
+    });
+}
+
 #[test]
 fn a_node_from_its_making_to_its_end() {
     let server = TestServer::start(&[]);

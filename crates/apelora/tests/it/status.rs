@@ -6,8 +6,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::command::{folder, run};
-use crate::members::sql;
-use crate::nodes::TestServer;
+use crate::nodes::{TestServer, sql};
 use crate::running::{TIMEOUT, request};
 
 /// Waits until `apelora status` prints all of `texts` and ends with `code`. Returns what it printed.

@@ -4,8 +4,7 @@ use serde_json::json;
 
 use crate::cluster::Cluster;
 use crate::command::{CommandOutput, run};
-use crate::members::sql;
-use crate::nodes::TestServer;
+use crate::nodes::{TestServer, sql};
 use crate::running::{request, until};
 
 const START: [&str; 6] = ["member", "work", "start", "s2", "--reason", "new disk"];
