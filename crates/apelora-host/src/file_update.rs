@@ -123,10 +123,7 @@ fn open_locked(path: &Path) -> io::Result<File> {
 
 fn write_new(path: &Path, Access { user, group, mode }: Access, content: &[u8]) -> io::Result<()> {
     // Remove any temporary file that a killed process left behind.
-    match fs::remove_file(path) {
-        Err(err) if err.kind() != io::ErrorKind::NotFound => return Err(err),
-        _ => {}
-    }
+    crate::local::files::optional(fs::remove_file(path))?;
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     let metadata = file.metadata()?;
     if user.is_some_and(|user| user != metadata.uid()) || group.is_some_and(|group| group != metadata.gid()) {

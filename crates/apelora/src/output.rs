@@ -51,6 +51,11 @@ pub(crate) fn print_line(text: &str) -> Result<(), CommandError> {
     print_raw(&format!("{}\n", crate::printable::printable(text)))
 }
 
+/// Prints a paragraph, which may contain other people's text.
+pub(crate) fn say(prefix: &str, text: &str) -> Result<(), CommandError> {
+    print_raw(&format!("{}\n", crate::table::hanging_indent(prefix, text, terminal_width())))
+}
+
 /// Returns the width of the terminal in columns, or `None` if standard output is not a terminal.
 pub(crate) fn terminal_width() -> Option<usize> {
     let out = io::stdout();

@@ -37,7 +37,7 @@ pub struct Files {
 }
 
 /// Names the file in an error.
-pub fn at(path: &Path) -> impl Fn(io::Error) -> CommandError {
+pub fn at<E: std::fmt::Display>(path: &Path) -> impl Fn(E) -> CommandError {
     move |error| CommandError::escaped(format_args!("{}: {error}", path.display()))
 }
 

@@ -15,6 +15,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixListener;
 use tokio::task::JoinSet;
 
+use crate::local::files::optional;
+
 /// Maximum length of a request or a response in bytes.
 const MAX_MESSAGE: u64 = 4_096;
 /// How long the demo waits for the request on a new connection.
@@ -117,7 +119,7 @@ impl ControlSocket {
         let listener = loop {
             make_private(folder)?;
             // No other demo can have this port, so an existing socket belongs to a demo that was killed.
-            remove_if_exists(&socket).map_err(|error| ControlError::Io(socket.clone(), error))?;
+            optional(fs::remove_file(&socket)).map_err(|error| ControlError::Io(socket.clone(), error))?;
             match UnixListener::bind(&socket) {
                 Ok(listener) => break listener,
                 Err(error) if error.kind() == io::ErrorKind::NotFound && tries < 3 => tries += 1,
@@ -174,7 +176,7 @@ async fn serve_connection(
 impl Drop for ControlSocket {
     fn drop(&mut self) {
         // If this fails, the next demo at this port replaces the socket.
-        let _ = remove_if_exists(&self.socket);
+        let _ = optional(fs::remove_file(&self.socket));
         let _ = fs::remove_dir(&self.folder);
     }
 }
@@ -261,13 +263,6 @@ fn check_private(folder: &Path) -> Result<(), ControlError> {
         return not_private("other users can access it");
     }
     Ok(())
-}
-
-fn remove_if_exists(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use super::dialogue::{Account, Stop};
 use crate::command_error::CommandError;
 use crate::commands::bmc_check;
 use crate::file_update::update_file;
+use crate::local::files::at;
 
 /// The largest BMC map in bytes.
 const MAP_MAX: u64 = 4 << 20;
@@ -55,10 +56,8 @@ impl Files {
 
     /// Reads the map as it is now.
     pub(super) fn map(&self) -> Result<BmcMap, CommandError> {
-        let invalid =
-            |error: &dyn std::fmt::Display| CommandError::escaped(format!("{}: {error}", self.map.display()));
-        let text = apelora_text::read_file(&self.map, MAP_MAX).map_err(|error| invalid(&error))?;
-        BmcMap::parse(text.as_bytes(), &self.lab_vms).map_err(|error| invalid(&error))
+        let text = apelora_text::read_file(&self.map, MAP_MAX).map_err(at(&self.map))?;
+        BmcMap::parse(text.as_bytes(), &self.lab_vms).map_err(at(&self.map))
     }
 
     /// Returns a map that has only `entry`. Fails if a value is not allowed in a map.
@@ -144,12 +143,10 @@ impl Files {
 
     fn store_password(&self, name: &SecretName, password: &SecretString) -> Result<(), CommandError> {
         let path = self.passwords.path();
-        let failed =
-            |error: &dyn std::fmt::Display| CommandError::escaped(format!("{}: {error}", path.display()));
-        self.create_passwords().map_err(|error| failed(&error))?;
+        self.create_passwords().map_err(at(path))?;
         update_file(path, |before| {
             edit::with_password(before, name, password.expose_secret())
-                .ok_or_else(|| failed(&"it is not valid JSON"))
+                .ok_or_else(|| at(path)("it is not valid JSON"))
         })
     }
 

@@ -9,10 +9,11 @@ use apelora_store::{DatabaseFile, Tables};
 use serde_json::json;
 
 use super::checksum;
-use super::place::{Job, Place, Unfinished, at, dated, folder_of, galera, not_ours, saying};
+use super::place::{Job, Place, Unfinished, dated, folder_of, galera, not_ours, saying};
 use crate::cli::DbBackupArgs;
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
+use crate::local::files::at;
 use crate::local::{programs, upkeep};
 use crate::output::{print, print_message};
 use crate::printable::printable;

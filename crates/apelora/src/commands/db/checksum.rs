@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest as _, Sha256};
 
-use super::place::{at, with_suffix};
+use super::place::with_suffix;
 use crate::command_error::CommandError;
 use crate::file_update::write_file;
+use crate::local::files::{at, optional};
 
 pub(super) fn path_for(backup: &Path) -> PathBuf {
     with_suffix(backup, ".sha256")
@@ -36,9 +37,8 @@ pub(super) fn write(content: &Path, backup: &Path) -> io::Result<()> {
 /// Fails if `backup` has a checksum, and differs from it.
 pub(super) fn verify(backup: &Path) -> Result<(), CommandError> {
     let path = path_for(backup);
-    let line = match apelora_text::read_file(&path, 4 << 10) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        line => line.map_err(at(&path))?,
+    let Some(line) = optional(apelora_text::read_file(&path, 4 << 10)).map_err(at(&path))? else {
+        return Ok(());
     };
     if line.to_ascii_lowercase().contains(&digest(backup).map_err(at(backup))?) {
         return Ok(());

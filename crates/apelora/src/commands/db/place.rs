@@ -1,6 +1,5 @@
 //! Where the database lies, which decides how it is backed up and restored.
 
-use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -111,11 +110,6 @@ pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 /// Returns the folder of an absolute path.
 pub(super) fn folder_of(path: &Path) -> &Path {
     path.parent().unwrap_or(path)
-}
-
-/// Returns a function that puts `path` before an error.
-pub(super) fn at<E: Display>(path: &Path) -> impl Fn(E) -> CommandError {
-    move |error| CommandError::escaped(format_args!("{}: {error}", path.display()))
 }
 
 /// Adds what a failure means for the data.

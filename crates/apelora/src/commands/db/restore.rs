@@ -9,13 +9,14 @@ use apelora_fencing::Limits;
 use apelora_store::{AuditQuery, DatabaseUrl, Direction, Outline, Store, StoreConfig};
 use serde_json::{Value, json};
 
-use super::place::{Job, Place, at, dated, galera, replicated_url, saying, with_store};
+use super::place::{Job, Place, dated, galera, replicated_url, saying, with_store};
 use super::taken_back::{TakenBack, about_targets};
 use super::{BACKFILL_BATCH, restore_file};
 use crate::cli::DbRestoreArgs;
 use crate::command_error::CommandError;
 use crate::commands::server;
 use crate::config::{DatabaseOptions, EnvVars};
+use crate::local::files::at;
 use crate::local::programs;
 use crate::output::{Format, print};
 use crate::printable::printable;

@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 use apelora_store::{DatabaseFile, DatabaseUrl, FileError, Outline, Tables};
 
 use super::checksum;
-use super::place::{Job, Unfinished, at, dated, folder_of, not_ours, saying, with_suffix};
+use super::place::{Job, Unfinished, dated, folder_of, not_ours, saying, with_suffix};
 use super::restore::{Recorded, UNCHANGED, prepare};
 use crate::command_error::CommandError;
+use crate::local::files::{at, optional};
 
 /// Restores `backup` as `database`. Also returns where the old database is kept, if there was one.
 pub(super) fn run(
@@ -143,14 +144,10 @@ fn copy_access(job: &Job, old: &Path, new: &Path) -> io::Result<()> {
 
 /// Renames `new` to `database`, whose path names a database at all times. The old one and its logs become `kept`.
 fn replace(database: &Path, new: &Path, kept: &Path) -> io::Result<()> {
-    let unless_missing = |result: io::Result<()>| match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
-    };
-    unless_missing(fs::hard_link(database, kept))?;
+    optional(fs::hard_link(database, kept))?;
     for suffix in ["-wal", "-journal"] {
-        unless_missing(fs::rename(with_suffix(database, suffix), with_suffix(kept, suffix)))?;
+        optional(fs::rename(with_suffix(database, suffix), with_suffix(kept, suffix)))?;
     }
-    unless_missing(fs::remove_file(with_suffix(database, "-shm")))?;
+    optional(fs::remove_file(with_suffix(database, "-shm")))?;
     fs::rename(new, database)
 }

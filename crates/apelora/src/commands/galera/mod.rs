@@ -20,6 +20,7 @@ use std::path::Path;
 
 use crate::cli::GaleraCommand;
 use crate::command_error::CommandError;
+use crate::local::files::{at, optional};
 use crate::output::print_raw;
 
 pub(super) fn run(command: GaleraCommand) -> Result<(), CommandError> {
@@ -49,9 +50,6 @@ pub(super) fn run(command: GaleraCommand) -> Result<(), CommandError> {
 
 /// Reads a file of Galera or of the script. A missing one is empty.
 fn read(path: &Path) -> Result<String, CommandError> {
-    match std::fs::read(path) {
-        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
-        Err(error) => Err(CommandError::escaped(format_args!("{}: {error}", path.display()))),
-    }
+    let bytes = optional(std::fs::read(path)).map_err(at(path))?;
+    Ok(String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned())
 }

@@ -18,14 +18,13 @@ use crate::command_error::CommandError;
 use crate::commands::{api_client, setup};
 use crate::config::{ClientUser, EnvVars, Installation};
 use crate::local::files::Files;
-use crate::output::{print_line, print_message, print_raw, terminal_width};
+use crate::output::{print_line, print_message, say};
 use crate::printable::printable;
 use crate::sharing::link::{Agents, LONG};
 use crate::sharing::network_lease::roster_of;
 use crate::sharing::protocol::{Change, Changed, Request};
 use crate::sharing::state::{Joined, State};
 use crate::system;
-use crate::table::hanging_indent;
 
 /// The time between two looks at the members.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -125,10 +124,6 @@ fn next_step(wanted: Option<&Layout>, facts: &Facts) -> Step {
     let wanted =
         wanted.map_or(Wanted::Off, |layout| if is_present(layout) { Wanted::Same } else { Wanted::Other });
     change::next(wanted, facts)
-}
-
-fn say(prefix: &str, text: &str) -> Result<(), CommandError> {
-    print_raw(&format!("{}\n", hanging_indent(prefix, text, terminal_width())))
 }
 
 /// Says in plain words what the person agrees to.

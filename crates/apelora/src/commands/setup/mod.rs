@@ -36,13 +36,12 @@ use crate::config::{EnvVars, Installation};
 use crate::local::files::{Files, at};
 use crate::local::mariadb;
 use crate::local::snapshot::file_key;
-use crate::output::{print_message, print_raw, terminal_width};
+use crate::output::{print_message, say};
 
 use crate::local::host::{Host, Services};
 use crate::local::join_file::JoinFile;
 use crate::sharing::root_login;
 use crate::sharing::state::{Joined, State};
-use crate::table::hanging_indent;
 use execute::execute;
 use incus::{Cluster, Connection};
 use join_token::Joining;
@@ -280,9 +279,4 @@ fn plan_join(path: &Path, host: &Host, connection: &Connection) -> Result<Plan, 
         plan.steps.insert(start, Step::AddRootAccount(name.unwrap_or_else(|| host.name.clone())));
     }
     Ok(plan)
-}
-
-/// Prints a paragraph, which may contain other people's text.
-fn say(prefix: &str, text: &str) -> Result<(), CommandError> {
-    print_raw(&format!("{}\n", hanging_indent(prefix, text, terminal_width())))
 }
