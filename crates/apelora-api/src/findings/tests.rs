@@ -3,7 +3,7 @@ use apelora_fencing::forecast::Doubt;
 
 use super::*;
 
-#[path = "../../../apelora/src/generated_docs.rs"]
+#[path = "../../../apelora-host/src/generated_docs.rs"]
 mod generated_docs;
 
 #[test]
