@@ -26,9 +26,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 pub(crate) use audit::{AuditCommand, AuditListArgs, AuditOutputFormat};
-pub(crate) use common_args::{
-    ClientArgs, CommonArgs, ConfigArgs, DbArgs, OutputArgs, Sources, load_installed,
-};
+pub(crate) use common_args::{ClientArgs, CommonArgs, ConfigArgs, DbArgs, OutputArgs};
 #[cfg(feature = "demo")]
 pub(crate) use demo::{DemoArgs, DemoCommand, DemoMemberArgs};
 pub(crate) use flags::Flags;

@@ -64,17 +64,6 @@ impl<C: Configuration> ConfigArgs<C> {
     }
 }
 
-/// The sources of a command's second group of settings.
-pub(crate) struct Sources<C> {
-    pub(crate) file: Option<PathBuf>,
-    pub(crate) environment: EnvVars,
-    pub(crate) flags: Flags<C>,
-}
-
-pub(crate) fn load_installed<C: Configuration>(sources: Sources<C>) -> Result<Loaded<C>, UsageError> {
-    ConfigArgs { config: sources.file, settings: sources.flags }.load_installed(sources.environment)
-}
-
 /// The settings and the output format of a command.
 #[derive(Debug, Args)]
 pub(crate) struct CommonArgs<C: Configuration> {

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use super::api_client;
 use super::network_lease::release;
-use crate::cli::{Flags, Sources, WorkCommand, WorkStartArgs, WorkStopArgs, load_installed};
+use crate::cli::{ConfigArgs, Flags, WorkCommand, WorkStartArgs, WorkStopArgs};
 use crate::command_error::CommandError;
 use crate::config::{EnvVars, UsageError};
 use crate::output::{print, print_message};
@@ -427,7 +427,7 @@ pub(super) fn incus_config(
     environment: EnvVars,
     flags: Flags<IncusConfig>,
 ) -> Result<IncusConfig, UsageError> {
-    Ok(load_installed(Sources { file, environment, flags })?.config)
+    Ok(ConfigArgs { config: file, settings: flags }.load(environment)?.0)
 }
 
 fn run_evacuation(
