@@ -41,7 +41,7 @@ pub use log_filter::Filter;
 pub use login::{SavedAccount, SavedLogin};
 pub use policy::PolicyOptions;
 pub(crate) use resolve::thousands_doubt;
-pub use resolve::{Configuration, Provenance, parse_duration, truth, usual_spelling};
+pub use resolve::{Configuration, Provenance, parse_duration, truth, usual_spelling, without_password};
 pub use sample::sample;
 pub use server::{Reconcile, ServerOptions, ServerSettings};
 pub(crate) use setting::BMC_SECRET_PREFIX;

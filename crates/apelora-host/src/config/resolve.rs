@@ -318,7 +318,7 @@ fn display_value(setting: &SettingSpec, value: &Value) -> String {
 const HIDDEN: &str = "***";
 
 /// Returns a database URL without its password.
-fn without_password(url: &str) -> String {
+pub fn without_password(url: &str) -> String {
     DatabaseUrl::parse(url).map_or_else(|_| HIDDEN.to_owned(), |url| url.to_string())
 }
 

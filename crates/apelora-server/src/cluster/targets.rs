@@ -2,7 +2,7 @@
 
 use apelora_api::{NewTarget, RemovedTarget, Target, TargetKind, Targets, TestTarget, TestedTarget};
 use apelora_delivery::Destination;
-use apelora_maintenance::{Authority, NodeFacts, json};
+use apelora_maintenance::json;
 use apelora_store::{OperatorWriteError, StoredTarget, TargetSettings};
 use axum::extract::Path;
 use axum::response::{IntoResponse as _, Response};
@@ -10,11 +10,12 @@ use http::StatusCode;
 use serde_json::Value;
 use tracing::{error, info};
 
+use super::confirmations::authority;
 use super::extractors::{AllowedRequest, Json};
 use crate::app::{RETRY_AFTER, store_error};
 use crate::error::ApiError;
+use crate::messages;
 use crate::response::{Success, json_text};
-use crate::{authorise, messages};
 
 /// The path of the list of targets, which has two methods.
 pub(super) const TARGETS: &str = "/apelora/v1/targets";
@@ -157,10 +158,6 @@ async fn find(call: &AllowedRequest, name: &str) -> Result<StoredTarget, ApiErro
 
 fn not_found() -> ApiError {
     ApiError::not_found("No target has this name. `apelora notify list` shows the names")
-}
-
-fn authority(call: &AllowedRequest) -> Authority {
-    authorise::authority(&call.caller, &NodeFacts::default())
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "handed to map_err")]

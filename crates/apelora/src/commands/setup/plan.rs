@@ -7,7 +7,8 @@ use apelora_fencing::product::OLD_LXD_LIMITS;
 use serde_json::json;
 
 use super::incus::{Cluster, Server};
-use super::step::{Plan, Step, list, shown};
+use super::step::{Plan, Step, list};
+use crate::config::without_password;
 use crate::local::files::{Readers, StoredFile};
 use crate::local::host::{Host, galera_hosts};
 use crate::local::join_file::JoinFile;
@@ -138,7 +139,7 @@ fn plan_database(
         Err(format!(
             "this host uses {}, and other hosts may do so too. They must all change at once, so setup leaves it: see \
              'Move to another database' in databases.md",
-            shown(&origin)
+            without_password(&origin)
         ))
     };
     let target = match wish {

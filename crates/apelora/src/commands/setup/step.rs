@@ -4,10 +4,9 @@ use std::fmt;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
-use apelora_store::DatabaseUrl;
 use apelora_worker::enrolment::CERTIFICATE_NAME;
 
-use crate::config::SavedAccount;
+use crate::config::{SavedAccount, without_password};
 use crate::local::files::StoredFile;
 
 pub(super) const MARIADB_PACKAGES: [&str; 4] = ["mariadb-server", "mariadb-backup", "galera-4", "socat"];
@@ -69,11 +68,6 @@ pub(super) fn list<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// A database URL without its password.
-pub(super) fn shown(url: &str) -> String {
-    DatabaseUrl::parse(url).map_or_else(|_| "***".to_owned(), |url| url.to_string())
-}
-
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -90,7 +84,9 @@ impl fmt::Display for Step {
                 write!(f, "Set {}", list(values.iter().map(|(name, value)| format!("{name} = {value}"))))
             }
             Self::InstallMariadb => write!(f, "Install the packages {}", list(MARIADB_PACKAGES)),
-            Self::PrepareDatabase(url) => write!(f, "Create or upgrade Apelora's tables in {}", shown(url)),
+            Self::PrepareDatabase(url) => {
+                write!(f, "Create or upgrade Apelora's tables in {}", without_password(url))
+            }
             Self::StopServices { .. } => {
                 write!(f, "Stop Apelora on this host until its new database is ready")
             }
@@ -98,7 +94,7 @@ impl fmt::Display for Step {
             Self::JoinGalera(hosts) | Self::RejoinGalera(hosts) | Self::JoinSharedGalera(hosts) => {
                 write!(f, "Join the database that is replicated on {}", list(hosts))
             }
-            Self::UseDatabase(url) => write!(f, "Use the database {}", shown(url)),
+            Self::UseDatabase(url) => write!(f, "Use the database {}", without_password(url)),
             Self::CopyData(source) => write!(f, "Copy all data from {source}, which is kept"),
             Self::StartServices => write!(f, "Enable and start the server and the worker, or restart them"),
             Self::WriteJoinFile(path) => {

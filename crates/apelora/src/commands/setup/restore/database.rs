@@ -15,7 +15,8 @@ use crate::command_error::CommandError;
 use crate::commands::db::{outline_of, with_store};
 use crate::commands::setup::plan::Database;
 use crate::commands::setup::questions;
-use crate::commands::setup::step::{list, shown};
+use crate::commands::setup::step::list;
+use crate::config::without_password;
 use crate::local::files::{Files, at};
 use crate::local::programs::command;
 use crate::local::settings::is_sqlite;
@@ -56,7 +57,7 @@ impl Source {
             (Some(_), _) if is_external => {
                 return Err(refusal(format!(
                     "the copy names the database {}. Restore that with its own tools if needed, and leave --backup out",
-                    shown(&named)
+                    without_password(&named)
                 )));
             }
             (Some(backup), _) => std::path::absolute(backup)?,
