@@ -138,6 +138,22 @@ pub fn untested(links: &[Link]) -> Option<String> {
 pub mod tests {
     use super::*;
 
+    impl Address {
+        pub(crate) fn parse(device: u32, text: &str) -> Self {
+            let (ip, prefix) = text.split_once('/').unwrap();
+            let (ip, prefix) = (ip.parse().unwrap(), prefix.parse().unwrap());
+            Self {
+                device,
+                ip,
+                prefix,
+                is_dynamic: false,
+                is_secondary: false,
+                is_unchecked: false,
+                has_peer: false,
+            }
+        }
+    }
+
     pub fn link(index: u32, name: &str, kind: &str) -> Link {
         Link {
             index,

@@ -157,21 +157,6 @@ impl Address {
     pub fn has_neighbour(&self, other: IpAddr) -> bool {
         is_in_network(other, self.ip, self.prefix)
     }
-
-    #[cfg(test)]
-    pub(crate) fn parse(device: u32, text: &str) -> Self {
-        let (ip, prefix) = text.split_once('/').unwrap();
-        let (ip, prefix) = (ip.parse().unwrap(), prefix.parse().unwrap());
-        Self {
-            device,
-            ip,
-            prefix,
-            is_dynamic: false,
-            is_secondary: false,
-            is_unchecked: false,
-            has_peer: false,
-        }
-    }
 }
 
 pub fn addresses() -> io::Result<Vec<Address>> {

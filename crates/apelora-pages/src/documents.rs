@@ -34,32 +34,6 @@ pub(crate) fn url(path: &str) -> String {
     format!("{BASE_URL}{path}")
 }
 
-/// Whether [`url`] leads to a document, and to one of its headings if `path` names one.
-#[cfg(test)]
-pub(crate) fn exists(path: &str) -> bool {
-    let (path, anchor) = path.split_once('#').unwrap_or((path, ""));
-    markdown(path).is_some_and(|text| {
-        anchor.is_empty() || headings(&parse(text)).iter().any(|heading| heading.anchor == anchor)
-    })
-}
-
-/// Returns all that is set as code in the document or section that [`url`] leads to.
-#[cfg(test)]
-pub(crate) fn code_spans(path: &str) -> Vec<String> {
-    let (path, anchor) = path.split_once('#').unwrap_or((path, ""));
-    let events = parse(markdown(path).unwrap());
-    let headings = headings(&events);
-    let mut bounds = headings.iter().skip_while(|it| it.anchor != anchor).map(|it| it.index);
-    let section = &events[bounds.next().unwrap_or(0)..bounds.next().unwrap_or(events.len())];
-    let code = |pair: &[Event<'_>]| match pair {
-        [_, Event::Code(text)] | [Event::Start(Tag::CodeBlock(_)), Event::Text(text)] => {
-            Some(text.to_string())
-        }
-        _ => None,
-    };
-    section.windows(2).filter_map(code).collect()
-}
-
 /// Returns the source of the document at a path below `/ui/docs/`.
 pub(crate) fn markdown(path: &str) -> Option<&'static str> {
     DOCUMENTS.iter().find(|(file, _)| url_path(file) == path).map(|(_, markdown)| *markdown)
@@ -196,13 +170,37 @@ fn table_of_contents(current: &str) -> Markup {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::collections::BTreeMap;
     use std::fs;
     use std::path::{Path, PathBuf};
 
     use super::*;
     use crate::layout::Section;
+
+    /// Whether [`url`] leads to a document, and to one of its headings if `path` names one.
+    pub(crate) fn exists(path: &str) -> bool {
+        let (path, anchor) = path.split_once('#').unwrap_or((path, ""));
+        markdown(path).is_some_and(|text| {
+            anchor.is_empty() || headings(&parse(text)).iter().any(|heading| heading.anchor == anchor)
+        })
+    }
+
+    /// Returns all that is set as code in the document or section that [`url`] leads to.
+    pub(crate) fn code_spans(path: &str) -> Vec<String> {
+        let (path, anchor) = path.split_once('#').unwrap_or((path, ""));
+        let events = parse(markdown(path).unwrap());
+        let headings = headings(&events);
+        let mut bounds = headings.iter().skip_while(|it| it.anchor != anchor).map(|it| it.index);
+        let section = &events[bounds.next().unwrap_or(0)..bounds.next().unwrap_or(events.len())];
+        let code = |pair: &[Event<'_>]| match pair {
+            [_, Event::Code(text)] | [Event::Start(Tag::CodeBlock(_)), Event::Text(text)] => {
+                Some(text.to_string())
+            }
+            _ => None,
+        };
+        section.windows(2).filter_map(code).collect()
+    }
 
     #[test]
     fn a_document_is_a_page_with_working_links() {

@@ -375,6 +375,6 @@ fn observation_label(kind: &OpenEnum<EvidenceTopic>) -> &str {
 mod tests {
     #[test]
     fn the_runbook_exists() {
-        assert!(crate::documents::exists(super::REPAIR_RUNBOOK));
+        assert!(crate::documents::tests::exists(super::REPAIR_RUNBOOK));
     }
 }

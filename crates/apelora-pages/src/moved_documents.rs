@@ -77,7 +77,8 @@ fn successor(path: &str) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::documents::{document_file, exists};
+    use crate::documents::document_file;
+    use crate::documents::tests::exists;
 
     #[test]
     fn every_released_address_leads_to_a_document() {

@@ -72,6 +72,6 @@ pub(crate) fn card(member: &Member, server: Option<&ServerStatus>) -> Markup {
 mod tests {
     #[test]
     fn the_manual_exists() {
-        assert!(crate::documents::exists(super::MANUAL));
+        assert!(crate::documents::tests::exists(super::MANUAL));
     }
 }

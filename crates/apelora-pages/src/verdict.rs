@@ -202,14 +202,14 @@ mod tests {
     #[test]
     fn every_runbook_exists() {
         for (_, path) in kinds().filter_map(|kind| kind.runbook) {
-            assert!(documents::exists(path), "{path}");
+            assert!(documents::tests::exists(path), "{path}");
         }
     }
 
     #[test]
     fn the_runbook_of_a_call_names_its_code_or_a_command_of_its_remedy() {
         let helps = |kind: &FindingKind| {
-            let spans = kind.runbook.map(|(_, path)| documents::code_spans(path)).unwrap_or_default();
+            let spans = kind.runbook.map(|(_, path)| documents::tests::code_spans(path)).unwrap_or_default();
             let mut commands = kind.remedy.split('`').skip(1).step_by(2);
             spans.iter().any(|span| span == kind.code)
                 || commands.any(|command| spans.iter().any(|span| span.contains(command)))

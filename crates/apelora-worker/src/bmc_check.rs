@@ -196,18 +196,6 @@ pub async fn check_all(
     rows
 }
 
-/// Runs [`check_all`] on the result of [`targets`].
-#[cfg(test)]
-pub(crate) async fn check(
-    providers: &Providers,
-    map: &BmcMap,
-    selected: &[MemberName],
-    timeout: Duration,
-    now: OffsetDateTime,
-) -> Result<Vec<CheckRow>, NotMapped> {
-    Ok(check_all(providers, targets(map, selected)?, timeout, now, || ()).await)
-}
-
 /// Returns the BMCs to check, one per member and provider. An empty `selected` means all members.
 ///
 /// # Errors

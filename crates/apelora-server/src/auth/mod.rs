@@ -82,12 +82,6 @@ impl Caller {
         Self::new(CallerKind::NoAuth, &identity, policy)
     }
 
-    /// Creates a caller who may do everything.
-    #[cfg(test)]
-    pub(crate) fn operator() -> Self {
-        Self::no_auth(&Policy::load(crate::PolicyFiles::default(), true).unwrap())
-    }
-
     /// Whether the setting `machine_accounts` names the caller.
     pub(crate) fn is_machine(&self) -> bool {
         self.authority_settings.machine_accounts.contains(&self.user)
@@ -264,6 +258,13 @@ fn is_public(path: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Caller {
+        /// Creates a caller who may do everything.
+        pub(crate) fn operator() -> Self {
+            Self::no_auth(&Policy::load(crate::PolicyFiles::default(), true).unwrap())
+        }
+    }
 
     #[test]
     fn public_paths() {

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use apelora_fencing::ReasonCode;
-use apelora_fencing::bmc_map::SecretName;
+use apelora_fencing::bmc_map::{BmcMap, SecretName};
 use apelora_fencing::identity::ByteOrder;
 use apelora_fencing::proof::PowerState;
+use apelora_fencing::{MemberName, ReasonCode};
 use apelora_lab::redfish::{CertificatePlan, Personality, RedfishBmc, TlsIdentity, Validity};
 use apelora_lab::{ipmi, redfish};
 use apelora_leader::event::SessionMode;
@@ -20,12 +20,23 @@ use super::simulated_bmcs::{
     BmcFactory, OTHER_UUID, PASSWORD, Redfish, SECRET, USER, UUID, account, ipmi, map_of, providers,
     providers_with, serve_ipmi, target, target_in, with_key, without_key,
 };
-use crate::bmc_check::{CONCURRENT_CHECKS, CheckRow, check, check_target};
+use crate::bmc_check::{CONCURRENT_CHECKS, CheckRow, NotMapped, check_all, check_target, targets};
 use crate::secret::{SecretError, SecretSource};
 use crate::{ProviderSettings, Providers};
 
 const NOW: OffsetDateTime = datetime!(2026-11-30 9:00 UTC);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Runs [`check_all`] on the result of [`targets`].
+pub(super) async fn check(
+    providers: &Providers,
+    map: &BmcMap,
+    selected: &[MemberName],
+    timeout: Duration,
+    now: OffsetDateTime,
+) -> Result<Vec<CheckRow>, NotMapped> {
+    Ok(check_all(providers, targets(map, selected)?, timeout, now, || ()).await)
+}
 
 pub(super) async fn row(entry: &Value) -> CheckRow {
     let by = tokio::time::Instant::now() + CHECK_TIMEOUT;

@@ -10,10 +10,11 @@ use apelora_fencing::write::RecordOutcome;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
+use super::checks::check;
 use super::harness::fence_in_real_time;
 use super::simulated_bmcs::{OTHER_UUID, SECRET, map_of, providers_with, with_key};
 use crate::Providers;
-use crate::bmc_check::{CheckRow, check};
+use crate::bmc_check::CheckRow;
 
 #[path = "../../../apelora-ipmi/tests/it/peers.rs"]
 #[expect(clippy::disallowed_methods, reason = "it has a client of its own for the IPMI client's tests")]

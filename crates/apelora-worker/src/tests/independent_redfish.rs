@@ -9,10 +9,10 @@ use apelora_fencing::{ReasonCode, Ticket};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
+use super::checks::check;
 use super::harness::{PowerOffEvent, fence_in_real_time, fence_with_events};
 use super::simulated_bmcs::{SECRET, map_of, providers_with, soon, target, with_key, without_key};
 use crate::Providers;
-use crate::bmc_check::check;
 
 /// The emulators that the suite has started.
 struct Emulators(Value);

@@ -13,9 +13,10 @@ use apelora_fencing::write::RecordOutcome;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
+use super::checks::check;
 use super::harness::{PowerOffResult, fence_in_real_time};
 use super::simulated_bmcs::{BmcFactory, PASSWORD, SECRET, UUID, ipmi, map_of};
-use crate::bmc_check::{CheckRow, check};
+use crate::bmc_check::CheckRow;
 use crate::secret::EnvironmentSecrets;
 use crate::{ProviderSettings, Providers};
 

@@ -9,12 +9,13 @@ use apelora_leader::event::{BmcError, SessionMode};
 use serde_json::Value;
 use tokio::time::Instant;
 
+use super::checks::check;
 use super::simulated_bmcs::{
     BmcFactory, Ipmi, OTHER_UUID, PASSWORD, Redfish, SECRET, providers, target, target_in, with_key,
     without_key,
 };
 use crate::Providers;
-use crate::bmc_check::{check, targets};
+use crate::bmc_check::targets;
 
 /// Starts a Redfish and an IPMI BMC for one server.
 ///

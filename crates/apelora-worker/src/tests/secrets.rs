@@ -12,12 +12,12 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde_json::json;
 use time::OffsetDateTime;
 
+use super::checks::check;
 use super::harness::fence;
 use super::simulated_bmcs::{
     BmcFactory, OTHER_UUID, PASSWORD, USER, ipmi, map_of, providers, providers_with, soon, target, with_key,
     without_key,
 };
-use crate::bmc_check::check;
 use crate::secret::EnvironmentSecrets;
 use crate::{ProviderSettings, Providers};
 
