@@ -120,7 +120,8 @@ pub enum RequestedScope {
 }
 
 /// Which of a service's endpoints to select from Keystone's catalogue.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, strum::EnumString, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum EndpointInterface {
     /// The endpoint for end users.
     #[default]
@@ -132,21 +133,10 @@ pub enum EndpointInterface {
 }
 
 impl EndpointInterface {
-    /// The interface's name, as spelled in Keystone's catalogue.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Public => "public",
-            Self::Internal => "internal",
-            Self::Admin => "admin",
-        }
-    }
-
     /// Parses `public`, `internal` and `admin`, and the older `publicURL`, `internalURL` and `adminURL`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let name = text.strip_suffix("URL").unwrap_or(text);
-        [Self::Public, Self::Internal, Self::Admin].into_iter().find(|interface| interface.as_str() == name)
+        text.strip_suffix("URL").unwrap_or(text).parse().ok()
     }
 }
 

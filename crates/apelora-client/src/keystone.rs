@@ -99,7 +99,7 @@ fn is_keystone_error(answer: &Answer) -> bool {
 impl LoginResult {
     /// Finds the address of the Bare Metal API in the catalogue.
     pub(crate) fn endpoint(&self, login: &Login) -> Result<&str, ClientError> {
-        let interface = login.interface.as_str();
+        let interface: &str = login.interface.into();
         let endpoints = self
             .catalogue
             .iter()

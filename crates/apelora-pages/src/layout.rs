@@ -2,6 +2,7 @@
 
 use apelora_api::{Finding, Status};
 use maud::{DOCTYPE, Markup, html};
+use strum::VariantArray;
 use time::PrimitiveDateTime;
 
 use crate::form::{FlashMessage, Form, FormAction};
@@ -9,7 +10,7 @@ use crate::text::user_name;
 use crate::time_format::PageTime;
 
 /// A page in the navigation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, VariantArray)]
 pub enum Section {
     /// The servers of the cluster.
     Servers,
@@ -31,16 +32,7 @@ pub enum Section {
 
 impl Section {
     /// All sections, in the order of the navigation.
-    pub const ALL: [Self; 8] = [
-        Self::Servers,
-        Self::Instances,
-        Self::Capacity,
-        Self::Incidents,
-        Self::Holds,
-        Self::Nodes,
-        Self::Audit,
-        Self::Settings,
-    ];
+    pub const ALL: &[Self] = Self::VARIANTS;
 
     /// The address of the section's first page.
     pub const fn url(self) -> &'static str {
@@ -59,19 +51,6 @@ impl Section {
     /// Whether the section is about the cluster, and so needs the right to read members.
     pub const fn is_about_cluster(self) -> bool {
         matches!(self, Self::Servers | Self::Instances | Self::Capacity | Self::Incidents)
-    }
-
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Servers => "Servers",
-            Self::Instances => "Instances",
-            Self::Capacity => "Capacity",
-            Self::Incidents => "Incidents",
-            Self::Holds => "Holds",
-            Self::Nodes => "Nodes",
-            Self::Audit => "Audit",
-            Self::Settings => "Settings",
-        }
     }
 }
 
@@ -160,7 +139,7 @@ impl Viewer {
                         nav aria-label="Pages" {
                             @for entry in &self.sections {
                                 a href=(entry.url()) aria-current=[(section == Some(*entry)).then_some("page")] {
-                                    (entry.name())
+                                    (entry)
                                 }
                             }
                         }

@@ -10,7 +10,8 @@ use crate::network_lease;
 use crate::text::sentence;
 
 /// The severity of a status, which determines its colour and shape.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub(crate) enum Tone {
     /// Something is wrong, or a person is needed.
     Wrong,
@@ -24,13 +25,8 @@ pub(crate) enum Tone {
 
 impl Tone {
     /// The class in the style sheet.
-    pub(crate) const fn class(self) -> &'static str {
-        match self {
-            Self::Wrong => "wrong",
-            Self::Wait => "wait",
-            Self::Off => "off",
-            Self::Fine => "fine",
-        }
+    pub(crate) fn class(self) -> &'static str {
+        self.into()
     }
 }
 

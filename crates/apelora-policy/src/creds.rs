@@ -6,8 +6,9 @@ use serde_json::{Map, Value, json};
 use crate::python_format;
 
 /// The scope of a caller's token: system, domain or project.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, strum::Display)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum TokenScope {
     /// A token with `system_scope`.
     System,
@@ -15,17 +16,6 @@ pub enum TokenScope {
     Domain,
     /// A project-scoped token. Unscoped tokens count as project-scoped too.
     Project,
-}
-
-impl TokenScope {
-    /// Returns the scope's name as used in messages and in the comments of policy files.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::System => "system",
-            Self::Domain => "domain",
-            Self::Project => "project",
-        }
-    }
 }
 
 /// An authenticated caller. The values never come from identity headers sent by the client.

@@ -182,7 +182,7 @@ impl fmt::Display for DecisionReason<'_> {
             DecidedBy::Constant => f.write_str(": it is the same for everybody"),
             DecidedBy::Scope { token, expected } => {
                 let expected = expected.names().join(" or ");
-                write!(f, ": it is for {expected} scope, and the token has {} scope", token.as_str())
+                write!(f, ": it is for {expected} scope, and the token has {token} scope")
             }
             DecidedBy::Undecided { text, reason } => {
                 write!(f, ": the check '{text}' cannot be judged, because {reason}")

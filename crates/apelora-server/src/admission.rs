@@ -22,21 +22,13 @@ pub(crate) struct Admission {
 }
 
 /// Why the overloaded server rejected a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub(crate) enum Rejection {
     /// The queue is full.
     QueueFull,
     /// The request waited too long.
     QueueWait,
-}
-
-impl Rejection {
-    pub(crate) const fn as_str(self) -> &'static str {
-        match self {
-            Self::QueueFull => "queue_full",
-            Self::QueueWait => "queue_wait",
-        }
-    }
 }
 
 impl Admission {

@@ -256,7 +256,7 @@ impl Api {
     }
 
     fn overloaded(&self, reason: Rejection) -> ApiError {
-        self.metrics.rejections.inc(reason.as_str());
+        self.metrics.rejections.inc(reason.into());
         ApiError::unavailable("The service is overloaded at the moment. Please retry", admission::RETRY_AFTER)
     }
 

@@ -13,24 +13,17 @@ use self::server_url::ServerUrl;
 use crate::ConnectError;
 
 /// The supported database engines.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::Display)]
 pub enum Engine {
     /// SQLite: one file on this host.
+    #[strum(serialize = "SQLite")]
     Sqlite,
     /// PostgreSQL.
+    #[strum(serialize = "PostgreSQL")]
     Postgres,
     /// MariaDB or MySQL, as a single server or a Galera cluster. The URL does not tell them apart.
+    #[strum(serialize = "MariaDB")]
     MariaDb,
-}
-
-impl fmt::Display for Engine {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Sqlite => "SQLite",
-            Self::Postgres => "PostgreSQL",
-            Self::MariaDb => "MariaDB",
-        })
-    }
 }
 
 /// A database URL. Its password is never printed.

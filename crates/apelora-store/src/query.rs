@@ -5,13 +5,15 @@ use time::PrimitiveDateTime;
 
 use crate::{Cell, NodeColumn};
 
-/// A sort direction.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+/// A sort direction. It is displayed as the value of the `sort_dir` query parameter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, strum::Display)]
 pub enum Direction {
     /// Smallest value first.
     #[default]
+    #[strum(serialize = "asc")]
     Ascending,
     /// Largest value first.
+    #[strum(serialize = "desc")]
     Descending,
 }
 

@@ -1,12 +1,12 @@
 //! The roles of `http_basic` accounts.
 
-use std::fmt;
 use std::str::FromStr;
 
 use apelora_policy::Identity;
 
 /// What an `http_basic` account may do. Each role includes the lower ones.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, strum::Display, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Role {
     /// Reads everything, and changes nothing.
     Reader,
@@ -21,12 +21,8 @@ impl Role {
     pub const ALL: [Self; 3] = [Self::Reader, Self::Operator, Self::Administrator];
 
     /// Returns the name in the user file and on the command line.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Reader => "reader",
-            Self::Operator => "operator",
-            Self::Administrator => "administrator",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 
     /// The names that `role:` matches in a policy rule. Keystone's names let both strategies share the rules.
@@ -47,12 +43,6 @@ impl Role {
             roles: names.map(|&name| name.to_owned()).collect(),
             ..Identity::default()
         }
-    }
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
     }
 }
 

@@ -4,7 +4,6 @@ use apelora_maintenance::json::format_iso;
 use apelora_store::HistoryColumn;
 use serde_json::{Value, json};
 
-use super::node_list;
 use super::routed_request::RoutedRequest;
 use crate::Microversion;
 use crate::app::RedactedRecord;
@@ -41,10 +40,9 @@ pub(super) async fn list(call: &RoutedRequest<'_>) -> Result<Success, ApiError> 
     // This `next` link differs from Ironic's on purpose, because Ironic's link does not work.
     if let Some(last) = page.records.last().filter(|_| page.records.len() == limit as usize) {
         let link = format!(
-            "{}/v1/nodes/{}/history?sort_key={key}&sort_dir={}{}&limit={limit}&marker={}",
+            "{}/v1/nodes/{}/history?sort_key={key}&sort_dir={direction}{}&limit={limit}&marker={}",
             call.base,
             ident.text,
-            node_list::direction_str(direction),
             if detail { "&detail=True" } else { "" },
             last.record().uuid,
         );

@@ -317,12 +317,8 @@ async fn render_page(
 /// The link has the same query parameters as Ironic's, in the same order. It therefore omits some of the
 /// request's filters.
 fn next_link(base: &str, arguments: &ListArguments, next: &NextLink) -> String {
-    let mut link = format!(
-        "{base}/v1/{}?sort_key={}&sort_dir={}",
-        next.path,
-        arguments.sort_key,
-        direction_str(arguments.direction)
-    );
+    let mut link =
+        format!("{base}/v1/{}?sort_key={}&sort_dir={}", next.path, arguments.sort_key, arguments.direction);
     for (name, set) in [
         ("associated", arguments.associated == Some(true)),
         ("maintenance", arguments.maintenance == Some(true)),
@@ -338,12 +334,4 @@ fn next_link(base: &str, arguments: &ListArguments, next: &NextLink) -> String {
     }
     link.push_str(&format!("&limit={}&marker=", arguments.limit));
     link
-}
-
-/// Formats `direction` as the value of the `sort_dir` query parameter.
-pub(super) fn direction_str(direction: Direction) -> &'static str {
-    match direction {
-        Direction::Ascending => "asc",
-        Direction::Descending => "desc",
-    }
 }

@@ -23,7 +23,7 @@ pub(super) async fn admit(
     match pages.acquire().await {
         Ok(_slot) => next.run(request).await,
         Err(reason) => {
-            api.metrics.rejections.inc(reason.as_str());
+            api.metrics.rejections.inc(reason.into());
             (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, admission::RETRY_AFTER)]).into_response()
         }
     }

@@ -26,7 +26,7 @@ pub(super) fn for_caller(app: &App, caller: &Caller) -> Viewer {
     };
     Viewer {
         logged_in_as: (caller.kind == CallerKind::Keystone).then(|| caller.name.clone()),
-        ..Viewer::new(&caller.user, Section::ALL.into_iter().filter(may_see).collect(), app.now())
+        ..Viewer::new(&caller.user, Section::ALL.iter().copied().filter(may_see).collect(), app.now())
     }
 }
 

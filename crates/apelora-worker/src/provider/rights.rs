@@ -1,7 +1,6 @@
 //! Whether a BMC would allow a power-off, and the cache that keeps the regular checks from asking each time.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -21,25 +20,18 @@ const OBSTACLE_LIFETIME: Duration = Duration::from_mins(2);
 const REFUSED_LIFETIME: Duration = Duration::from_hours(6);
 
 /// A condition of a power-off that a check could not verify.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::Display)]
 #[serde(rename_all = "snake_case")]
 pub enum Unverified {
     /// The account may switch the server off.
+    #[strum(serialize = "right to switch off not verified")]
     Role,
     /// The BMC allows a forced power-off.
+    #[strum(serialize = "ForceOff not verified")]
     ResetType,
     /// The map's entry belongs to this member.
+    #[strum(serialize = "hardware UUID not verified")]
     HardwareUuid,
-}
-
-impl fmt::Display for Unverified {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Role => "right to switch off not verified",
-            Self::ResetType => "ForceOff not verified",
-            Self::HardwareUuid => "hardware UUID not verified",
-        })
-    }
 }
 
 /// What a BMC says about a power-off by this account. It is only reported, and never stops a request.

@@ -101,7 +101,8 @@ pub(crate) struct BmcMapArgs {
 }
 
 /// The BMC protocols for which `bmc add` and `bmc map` write entries.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, strum::Display)]
+#[strum(serialize_all = "snake_case")]
 pub(crate) enum MapProvider {
     /// Redfish over HTTPS.
     Redfish,

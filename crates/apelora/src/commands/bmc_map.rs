@@ -5,7 +5,7 @@ use apelora_worker::bmc_check::ReportedHardware;
 use apelora_worker::bmc_map::edit::one_line;
 use serde_json::{Value, json};
 
-use crate::cli::{BmcMapArgs, MapProvider};
+use crate::cli::BmcMapArgs;
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
 use crate::output::{print_message, print_raw};
@@ -37,7 +37,7 @@ pub(super) fn run(args: BmcMapArgs, environment: EnvVars) -> Result<(), CommandE
             continue;
         };
         let entry = json!({
-            "provider": provider.as_str(),
+            "provider": provider.to_string(),
             "address": address.replace(MEMBER_PLACEHOLDER, member.as_str()),
             "user": user,
             "secret": SecretName::for_member(member.as_str()).as_str(),
@@ -49,13 +49,4 @@ pub(super) fn run(args: BmcMapArgs, environment: EnvVars) -> Result<(), CommandE
     BmcMap::parse(map.as_bytes(), &[])
         .map_err(|error| CommandError::escaped(format!("no map can be made: {error}")))?;
     print_raw(&map)
-}
-
-impl MapProvider {
-    const fn as_str(self) -> &'static str {
-        match self {
-            Self::Redfish => "redfish",
-            Self::Ipmi => "ipmi",
-        }
-    }
 }

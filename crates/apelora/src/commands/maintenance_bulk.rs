@@ -22,8 +22,9 @@ const WIDE_TERMINAL: usize = 130;
 const NODE_FILE_MAX: u64 = 8 << 20;
 
 /// The outcome of a change for one node. The summary line lists the outcomes in this order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::IntoStaticStr)]
 #[serde(into = "&str")]
+#[strum(serialize_all = "snake_case")]
 pub(super) enum NodeOutcome {
     Held,
     Planned,
@@ -31,27 +32,12 @@ pub(super) enum NodeOutcome {
     Moved,
     Released,
     Cancelled,
+    #[strum(serialize = "partly released")]
     PartlyReleased,
     Unchanged,
     Refused,
+    #[strum(serialize = "not tried")]
     NotTried,
-}
-
-impl From<NodeOutcome> for &str {
-    fn from(outcome: NodeOutcome) -> Self {
-        match outcome {
-            NodeOutcome::Held => "held",
-            NodeOutcome::Planned => "planned",
-            NodeOutcome::Amended => "amended",
-            NodeOutcome::Moved => "moved",
-            NodeOutcome::Released => "released",
-            NodeOutcome::Cancelled => "cancelled",
-            NodeOutcome::PartlyReleased => "partly released",
-            NodeOutcome::Unchanged => "unchanged",
-            NodeOutcome::Refused => "refused",
-            NodeOutcome::NotTried => "not tried",
-        }
-    }
 }
 
 /// The result of a bulk change for one node.
