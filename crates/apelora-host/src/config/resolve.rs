@@ -45,6 +45,7 @@ pub(crate) struct Value {
 }
 
 /// The unparsed value of each setting, taken from the source with the highest precedence.
+#[derive(Default)]
 pub struct RawValues {
     values: BTreeMap<&'static str, Value>,
     /// The path of the configuration file. It is empty if there is none.
@@ -77,13 +78,7 @@ impl RawValues {
         environment: &[(OsString, OsString)],
         flags: &[(&'static SettingSpec, String)],
     ) -> Result<Self, UsageError> {
-        let mut this = Self {
-            values: BTreeMap::new(),
-            file: PathBuf::new(),
-            bmc_secrets: Vec::new(),
-            doubts: BTreeMap::new(),
-            installation: None,
-        };
+        let mut this = Self::default();
         for setting in specs {
             if let Some(default) = setting.default() {
                 this.insert(setting, default.to_owned(), ValueSource::Default);
