@@ -317,7 +317,7 @@ pub enum Means {
 }
 
 impl Means {
-    /// The way of the new record, and the version of the BMC map if it uses one.
+    /// The way of the new record, and the version of the BMC map. Only a way that may use the BMC has that.
     pub const fn way_and_map(self) -> (Way, Option<MapSha>) {
         match self {
             Self::Bmc(_, map) => (Way::PowerOff, Some(map)),

@@ -119,7 +119,7 @@ fn row_step(failure: &Failure, row: &AuditRow) -> Option<Draft> {
         }
         RECOVERED if row.outcome != RecordOutcome::Failed => return None,
         _ if is_success
-            && (is(AuditAction::PowerOff) || is(AuditAction::BmcChecked) || is(AuditAction::Bar)) =>
+            && (is(AuditAction::BmcChecked) || Way::ALL.iter().any(|way| is(way.audit_action()))) =>
         {
             return None;
         }

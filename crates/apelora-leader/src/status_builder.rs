@@ -125,12 +125,10 @@ impl StatusBuilder {
     /// Records an audit row that this worker has written.
     pub fn record_audit_row(&mut self, now: BootTime, row: &AuditRow) {
         match (row.action, row.reason) {
-            (AuditAction::PowerOff | AuditAction::Bar, Some(reason)) if row.record.is_some() => {
-                match row.outcome {
-                    Some(RecordOutcome::Success) => drop(self.failures.remove(&row.member)),
-                    _ => drop(self.failures.insert(row.member.clone(), reason)),
-                }
-            }
+            (_, Some(reason)) if row.record.is_some() && row.outcome.is_some() => match row.outcome {
+                Some(RecordOutcome::Success) => drop(self.failures.remove(&row.member)),
+                _ => drop(self.failures.insert(row.member.clone(), reason)),
+            },
             // The reading that led to the distrust was first recorded as good.
             (AuditAction::BmcDistrusted, reason) => {
                 let detail =

@@ -473,7 +473,7 @@ impl Supervisor {
             (Action::Intent, _, Some((entry, map))) => {
                 (Means::Bmc(entry.provider(), map), entry.target(), entry.identity.uuid())
             }
-            _ => return,
+            (Action::Bar | Action::Intent | Action::Watch | Action::Refuse, ..) => return,
         };
         let second = pass.second.witness(view).map(|w| w.responder().clone());
         let intent = Intent {
