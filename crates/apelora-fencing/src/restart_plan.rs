@@ -21,7 +21,8 @@ use crate::network_lease::ValveGap;
 use crate::status::Health;
 
 /// The instance's `cluster.evacuate` setting.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Evacuate {
     /// `auto`: the instance may move unless a device binds it to its server.
     #[default]

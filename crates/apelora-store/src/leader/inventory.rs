@@ -18,14 +18,6 @@ const INVENTORY: &str = "apelora_inventory";
 /// The `valve_gap` of an instance that has none. Older programs leave the key out.
 const NO_GAP: &str = "none";
 
-const fn evacuate_str(evacuate: Evacuate) -> &'static str {
-    match evacuate {
-        Evacuate::Auto => "auto",
-        Evacuate::Migrate => "migrate",
-        Evacuate::Stop => "stop",
-    }
-}
-
 fn instance_json(instance: &Instance) -> Value {
     json!({
         "project": instance.project,
@@ -34,7 +26,7 @@ fn instance_json(instance: &Instance) -> Value {
         "autostart": instance.autostart,
         "priority": instance.priority,
         "was_running": instance.was_running,
-        "evacuate": evacuate_str(instance.evacuate),
+        "evacuate": <&str>::from(instance.evacuate),
         "shared_storage": instance.shared_storage,
         "local_device": instance.local_device,
         "valve_gap": instance.valve_gap.map_or(NO_GAP, <&str>::from),

@@ -44,18 +44,8 @@ pub(super) async fn read_pass(
     request: ReportRequest,
     leader_loop: LoopSender,
 ) {
-    let ClusterReading {
-        view,
-        second,
-        healing,
-        shutdown_timeout,
-        cluster,
-        former_ids,
-        connection,
-        own_host,
-        product,
-    } = read_cluster(&*context.cluster, &context.clock).await;
-    let reports = match &view {
+    let seen = read_cluster(&*context.cluster, &context.clock).await;
+    let reports = match &seen.view {
         Ok(view) => context.cluster.member_reports(&context.clock, view, &request).await,
         Err(_) => {
             context.cluster.clear_member_reports();
@@ -84,22 +74,22 @@ pub(super) async fn read_pass(
     let fresh_id = RecordId((context.new_id)());
     let pass = Pass {
         ticket,
-        view,
-        second,
-        healing,
-        shutdown_timeout,
-        cluster,
+        view: seen.view,
+        second: seen.second,
+        healing: seen.healing,
+        shutdown_timeout: seen.shutdown_timeout,
+        cluster: seen.cluster,
         reports,
         storage_leases,
         network_lease: None,
         stored,
         map,
-        former_ids,
-        connection,
+        former_ids: seen.former_ids,
+        connection: seen.connection,
         stranded: std::collections::BTreeSet::new(),
         fresh_id,
     };
-    let notes = PassNotes { map_problem, map_warnings, power_locks, product };
-    let reading = PassReading { pass, database_problem, notes, network_lease, own_host };
+    let notes = PassNotes { map_problem, map_warnings, power_locks, product: seen.product };
+    let reading = PassReading { pass, database_problem, notes, network_lease, own_host: seen.own_host };
     leader_loop.send(LoopMessage::PassRead(Box::new(reading)));
 }

@@ -22,36 +22,22 @@ const WIDE_TERMINAL: usize = 160;
 
 pub(super) fn run(command: AuditCommand, environment: EnvVars) -> Result<(), CommandError> {
     let AuditCommand::List(args) = command;
-    let AuditListArgs {
-        member,
-        node,
-        action,
-        outcome,
-        actor,
-        entry_type,
-        reference,
-        from,
-        until,
-        newest_first,
-        limit,
-        format,
-        config,
-    } = *args;
+    let AuditListArgs { from, until, node, limit, format, config, .. } = *args;
     let (client, _) =
         api_client::create(ClientArgs { config, output: OutputArgs { format: Format::Text } }, environment)?;
     let (from, until) = (api_time("--from", from)?, api_time("--until", until)?);
     let node = node.map(|node| super::node::ident(&client, node)).transpose()?;
     let filter = AuditSearch {
-        member,
+        member: args.member,
         node,
-        action,
-        outcome,
-        actor,
-        entry_type,
-        reference,
+        action: args.action,
+        outcome: args.outcome,
+        actor: args.actor,
+        entry_type: args.entry_type,
+        reference: args.reference,
         from,
         until,
-        newest_first,
+        newest_first: args.newest_first,
     };
     match format {
         AuditOutputFormat::Text => print_rows(&client, &filter, Format::Text, limit),
