@@ -133,7 +133,7 @@ impl InstanceConfig {
     /// Whether a custom volume is attached that may tie the instance to others.
     #[must_use]
     pub fn has_custom_volumes(&self) -> bool {
-        !self.filesystem_volumes().is_empty() || !self.block_volumes().is_empty()
+        self.devices.iter().any(|device| device.custom_volume().is_some())
     }
 
     /// The attached custom filesystem volumes, as sorted pairs of pool and volume.
@@ -162,13 +162,17 @@ impl InstanceConfig {
     /// The attached volumes that only the instances of one member may use, as pairs of pool and volume.
     ///
     /// `pool` looks a pool up by its name. An unknown pool is assumed to bind its filesystem volumes.
-    /// `is_iso` tells whether a pool's volume is an ISO volume.
+    /// `is_iso` tells whether a pool's volume is an ISO volume. LXD treats every volume like a filesystem volume.
     pub fn exclusive_volumes<'p>(
         &self,
+        is_lxd: bool,
         pool: impl Fn(&str) -> Option<&'p Pool>,
         is_iso: impl Fn(&str, &str) -> bool,
     ) -> Vec<(&str, &str)> {
-        let (mut filesystems, mut blocks) = (self.filesystem_volumes(), self.block_volumes());
+        let (mut filesystems, mut blocks) = match is_lxd {
+            true => (self.custom_volumes(|_| true), Vec::new()),
+            false => (self.filesystem_volumes(), self.block_volumes()),
+        };
         filesystems.retain(|(name, _)| pool(name).is_none_or(Pool::binds_volumes_to_one_member));
         blocks.retain(|(name, volume)| {
             pool(name).is_some_and(Pool::binds_block_volumes_to_one_member) && !is_iso(name, volume)

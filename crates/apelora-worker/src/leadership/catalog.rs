@@ -78,6 +78,7 @@ struct PoolCatalog {
     /// The value is `None` if the worker may not see the pool.
     pools: BTreeMap<String, Option<Pool>>,
     remote_drivers: Option<BTreeSet<String>>,
+    is_lxd: bool,
     /// The pairs of project and pool that have been looked up.
     uses: BTreeSet<(String, String)>,
     /// Why the latest reading is incomplete.
@@ -208,7 +209,8 @@ impl Catalog {
     fn exclusive_volumes(&self, project: &str, config: &InstanceConfig) -> Vec<String> {
         let is_iso =
             |pool: &str, volume: &str| self.iso_volumes.contains(&AttachedVolume::new(project, pool, volume));
-        let volumes = config.exclusive_volumes(|name| self.storage.pools.get(name)?.as_ref(), is_iso);
+        let pool = |name: &str| self.storage.pools.get(name)?.as_ref();
+        let volumes = config.exclusive_volumes(self.storage.is_lxd, pool, is_iso);
         let project = if self.default_volume_projects.contains(project) { "default" } else { project };
         volumes.into_iter().map(|(pool, volume)| format!("{pool}/{project}/{volume}")).collect()
     }

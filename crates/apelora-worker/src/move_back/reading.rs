@@ -49,13 +49,16 @@ impl MoveBack {
                 let uptime = self.client().uptime(&member.name, slow_read_deadline()).await;
                 cluster.uptime = uptime.ok().map(|uptime| uptime.saturating_sub(elapsed));
                 cluster.groups = member.groups;
-                cluster.instances = self.read_instances().await?;
+                cluster.instances = self.read_instances(cluster.product).await?;
             }
             Ok(move_back::plan(history, &cluster)?)
         })
     }
 
-    async fn read_instances(&self) -> Result<BTreeMap<InstanceId, CurrentInstance>, IncusError> {
+    async fn read_instances(
+        &self,
+        product: Product,
+    ) -> Result<BTreeMap<InstanceId, CurrentInstance>, IncusError> {
         let client = self.client();
         let instances = client.instances(Instant::now() + INSTANCES_TIMEOUT).await?.instances;
         let projects = or_hidden(client.projects(read_deadline()).await)?;
@@ -83,7 +86,7 @@ impl MoveBack {
             let settings = instance
                 .config
                 .as_ref()
-                .map(|config| settings(instance, config, project, &pools, &isos, &groups));
+                .map(|config| settings(instance, config, project, (product, &pools), &isos, &groups));
             let current = CurrentInstance {
                 location: instance.location.as_str().into(),
                 running: is_running(instance),
@@ -113,13 +116,14 @@ fn settings(
     instance: &Instance,
     config: &InstanceConfig,
     project: Option<&Project>,
-    pools: &[Pool],
+    (product, pools): (Product, &[Pool]),
     isos: &BTreeSet<AttachedVolume>,
     placement_groups: &BTreeMap<(String, String), PlacementGroup>,
 ) -> MoveSettings {
     let is_iso =
         |pool: &str, volume: &str| isos.contains(&AttachedVolume::new(&instance.project, pool, volume));
-    let volumes = config.exclusive_volumes(|name| pools.iter().find(|pool| pool.name == name), is_iso);
+    let pool = |name: &str| pools.iter().find(|pool| pool.name == name);
+    let volumes = config.exclusive_volumes(!product.is_incus(), pool, is_iso);
     let owner =
         project.filter(|project| !project.shares_default_volumes).map_or("default", |p| p.name.as_str());
     MoveSettings {

@@ -226,6 +226,7 @@ impl PoolCatalog {
         self.problem = failure.as_ref().or(server.as_ref().err()).map(ToString::to_string);
         if let Ok(server) = server {
             self.remote_drivers = server.remote_drivers;
+            self.is_lxd = server.is_lxd;
         }
         self.uses.extend(uses.into_iter().filter(|(_, pool)| pools.contains_key(pool)));
         self.pools.extend(pools);

@@ -128,3 +128,15 @@ async fn an_instance_with_backups_is_asked_for_once_and_stays() {
     assert_eq!(lab.asked_targets("db").len(), 1);
     assert!(lab.instance_status(FAILED, "default", "db").sentence.contains("backups"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn machines_that_share_an_iso_or_a_block_volume_stay_together_only_on_lxd() {
+    for (is_lxd, volume, attached) in [(true, "data", ""), (true, "setup.iso", "true"), (false, "data", "")] {
+        let disk = [("type", "disk"), ("pool", "shared"), ("source", volume), ("attached", attached)];
+        let instances = ["a", "b"].map(|name| container(name).virtual_machine().with_device("d", &disk));
+        let lab = RecoveryHarness::with_plan(&instances, |plan| plan.is_lxd = is_lxd).await;
+        let _worker = lab.start_and_fence().await;
+        let hosts = [lab.wait_running(20, "a").await, lab.wait_running(20, "b").await];
+        assert_eq!(hosts[0] == hosts[1], is_lxd, "{volume}: {hosts:?}");
+    }
+}
