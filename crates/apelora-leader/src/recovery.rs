@@ -14,6 +14,7 @@
 
 mod activity;
 mod begin;
+mod cluster_group;
 mod context;
 mod cut_off;
 mod double_run;
@@ -148,7 +149,11 @@ impl Recovery {
                 restarts.into_iter().for_each(|stored| self.resume(cx, stored));
                 self.is_loaded = true;
             }
-            RecoveryEvent::Listed(ticket, result) => self.inventory.on_listed(cx, ticket, result),
+            RecoveryEvent::Listed(ticket, mut result) => {
+                result.iter_mut().flat_map(|list| &mut list.instances).for_each(|it| self.keep_group(it));
+                self.inventory.on_listed(cx, ticket, result);
+            }
+            RecoveryEvent::GroupWritten(key) => self.on_group_written(&key),
             RecoveryEvent::Located(key, result) => self.on_located(cx, &key, result),
             RecoveryEvent::CapacityRead(result) => self.capacity.on_read(result),
             RecoveryEvent::Probed(member, answers) => {

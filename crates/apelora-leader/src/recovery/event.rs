@@ -130,6 +130,8 @@ pub enum RecoveryEvent {
     DeclaredDead(MemberName, Result<(), String>),
     /// The result of [`RecoveryEffect::Move`] or [`RecoveryEffect::Start`].
     OperationEnded(RestartKey, OperationResult),
+    /// [`RecoveryEffect::WriteGroup`] has ended, with or without success.
+    GroupWritten(RestartKey),
 }
 
 /// An action that the worker must carry out for the recovery machine.
@@ -165,9 +167,9 @@ pub enum RecoveryEffect {
         key: RestartKey,
         /// The member that gets the instance.
         target: MemberName,
-        /// The cluster group that the instance must still have afterwards.
-        group: Option<String>,
     },
+    /// Give the moved instance this cluster group back, if it has none. That mounts its volume.
+    WriteGroup(RestartKey, String),
     /// Ask the cluster to start the instance, and wait for the result.
     Start {
         /// The restart.

@@ -39,6 +39,7 @@ pub(super) enum Pending {
     Save(Box<RecoveryRow>),
     Locate(Ticket),
     Move,
+    WriteGroup,
     Start,
 }
 
@@ -84,6 +85,8 @@ pub(super) struct Restart {
     pub(super) trouble_since: Option<BootTime>,
     /// Whether the latest attempt failed because of a storage lock.
     pub(super) is_locked: bool,
+    /// Whether its cluster group was seen or written back since its latest move.
+    pub(super) is_group_settled: bool,
     /// The failures on the current target that were not caused by a lock.
     failure_count: u32,
     /// The sum of the pauses after failures on the current target.
@@ -119,6 +122,7 @@ impl Restart {
             has_no_target_left: false,
             trouble_since: None,
             is_locked: false,
+            is_group_settled: false,
             failure_count: 0,
             time_on_target: Duration::ZERO,
             failed_for: Duration::ZERO,

@@ -22,6 +22,7 @@ enum Next {
     /// Only the start order or a free slot is missing.
     AwaitTurn,
     Move(MemberName),
+    WriteGroup(String),
     Start,
 }
 
@@ -54,6 +55,7 @@ impl Recovery {
     fn observe_instance(&mut self, cx: &mut RecoveryContext<'_>, key: &RestartKey) -> bool {
         let (is_volume_split, should_start) =
             (self.awaited_partner(key).is_some(), self.should_start(&key.instance));
+        let lacks_group = self.missing_group(key).is_some();
         let is_volume_left_behind = self.member_of_volume(key) == Some(&key.member);
         let Some(restart) = self.restarts.get_mut(key) else { return false };
         let Some(sighting) =
@@ -85,7 +87,8 @@ impl Recovery {
             );
             // A stopped instance blocks the other one too, so this is a failure even if it need not run.
             restart.end(cx.now, RestartStep::GaveUp, detail);
-        } else if restart.row.step == RestartStep::Moved && stays_stopped && !is_volume_split {
+        } else if restart.row.step == RestartStep::Moved && stays_stopped && !is_volume_split && !lacks_group
+        {
             let has_run = self.inventory.settings(&key.instance).is_some_and(|settings| settings.was_running);
             let detail = match has_run {
                 true => format!(
@@ -204,6 +207,8 @@ impl Recovery {
         } else if let Some((partner, waiting)) = self.awaited_partner(key) {
             let has_problems = !waiting.row.detail.is_empty();
             return if has_problems { Next::AwaitPartner(partner.instance.clone()) } else { Next::Wait };
+        } else if let Some(group) = self.missing_group(key) {
+            slots.may_start().then(|| Next::WriteGroup(group.clone()))
         } else {
             let settings = self.inventory.settings(&key.instance).map(AsRef::as_ref);
             let may_start = restart.row.start
@@ -258,7 +263,7 @@ impl Recovery {
                 Some(problem) if !restart.row.moved => restart.on_unreadable(cx, problem),
                 _ => {}
             },
-            Next::Wait => {}
+            Next::Wait | Next::WriteGroup(_) => {}
         }
         let (pending, effect) = match next {
             // A new restart is first stored with its plan.
@@ -286,10 +291,10 @@ impl Recovery {
                 (Pending::Locate(cx.next_ticket()), RecoveryEffect::Locate(key.clone()))
             }
             Next::Move(target) => {
-                let group =
-                    self.inventory.settings(&key.instance).and_then(|settings| settings.group.clone());
-                (Pending::Move, RecoveryEffect::Move { key: key.clone(), target, group })
+                restart.is_group_settled = false;
+                (Pending::Move, RecoveryEffect::Move { key: key.clone(), target })
             }
+            Next::WriteGroup(group) => (Pending::WriteGroup, RecoveryEffect::WriteGroup(key.clone(), group)),
             Next::Start => {
                 let stateful =
                     self.inventory.settings(&key.instance).is_some_and(|settings| settings.stateful);
@@ -310,7 +315,10 @@ impl Recovery {
         let Some(restart) = self.restarts.get_mut(key) else { return };
         let Some((Pending::Locate(ticket), requested_at)) = restart.pending.take() else { return };
         match result {
-            Ok(Some(listed)) => return self.inventory.record(cx, (ticket, requested_at), listed),
+            Ok(Some(mut listed)) => {
+                self.keep_group(&mut listed);
+                return self.inventory.record(cx, (ticket, requested_at), listed);
+            }
             _ if restart.row.step.is_final() => {}
             // An instance counts as deleted only if the list lacks it too.
             Ok(None) if self.inventory.lacks(&key.instance) => {

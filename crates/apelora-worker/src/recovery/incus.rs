@@ -54,23 +54,19 @@ pub(super) async fn move_instance(
     cluster: &dyn ClusterSource,
     id: &InstanceId,
     target: &MemberName,
-    cluster_group: Option<&str>,
 ) -> OperationResult {
     let Some(client) = cluster.client() else { return OperationResult::NotSent(NO_ENDPOINT.to_owned()) };
     let operation =
         client.move_instance(&id.project, &id.name, target.as_str(), Instant::now() + REQUEST_TIMEOUT);
-    let result = wait(&client, operation.await, MOVE_TIMEOUT).await;
-    // After a refusal it is still on its failed member, and the stored settings keep the group.
-    let may_have_moved = !matches!(
-        result,
-        OperationResult::NotSent(_) | OperationResult::Refused(_) | OperationResult::HasBackups
-    );
-    if let Some(group) = cluster_group.filter(|_| may_have_moved)
+    wait(&client, operation.await, MOVE_TIMEOUT).await
+}
+
+pub(super) async fn write_group(cluster: &dyn ClusterSource, id: &InstanceId, group: &str) {
+    if let Some(client) = cluster.client()
         && let Err(problem) = keep_cluster_group(&client, id, group).await
     {
         warn!(problem, "an instance may have lost its cluster group");
     }
-    result
 }
 
 pub(super) async fn start(cluster: &dyn ClusterSource, id: &InstanceId, stateful: bool) -> OperationResult {

@@ -68,9 +68,13 @@ pub(crate) async fn execute(term: LeaderTerm, reads: Arc<CapacityReads>, effect:
             let uptime = incus::uptime(cluster, &member).await;
             RecoveryEvent::UptimeRead(member, uptime)
         }
-        RecoveryEffect::Move { key, target, group } => {
-            let result = incus::move_instance(cluster, &key.instance, &target, group.as_deref()).await;
+        RecoveryEffect::Move { key, target } => {
+            let result = incus::move_instance(cluster, &key.instance, &target).await;
             RecoveryEvent::OperationEnded(key, result)
+        }
+        RecoveryEffect::WriteGroup(key, group) => {
+            incus::write_group(cluster, &key.instance, &group).await;
+            RecoveryEvent::GroupWritten(key)
         }
         RecoveryEffect::Start { key, stateful } => {
             let result = incus::start(cluster, &key.instance, stateful).await;

@@ -6,6 +6,7 @@ use apelora_lab::incus::{InstancePlan, PlacementGroupPlan};
 
 use super::harness::{RecoveryHarness, plan};
 use super::outcomes::{FAILED, SURVIVORS, container};
+use super::slow_members::slow;
 use crate::leadership::tests::harness::wait_secs;
 
 /// A cluster with the placement group `g`.
@@ -138,5 +139,34 @@ async fn machines_that_share_an_iso_or_a_block_volume_stay_together_only_on_lxd(
         let _worker = lab.start_and_fence().await;
         let hosts = [lab.wait_running(20, "a").await, lab.wait_running(20, "b").await];
         assert_eq!(hosts[0] == hosts[1], is_lxd, "{volume}: {hosts:?}");
+    }
+}
+
+/// A change of settings mounts the volume. Here the cluster's healing forbids the start, from the middle of the move on.
+#[tokio::test(start_paused = true)]
+async fn the_group_is_written_back_only_when_a_start_is_allowed_even_by_the_next_leader() {
+    for autostart in ["true", "false"] {
+        let train = container("train")
+            .with_config("volatile.cluster.group", "default")
+            .with_config("boot.autostart", autostart);
+        let lab = lxd(&[train], "", "").await;
+        let worker = lab.start_settled_worker().await;
+        lab.cluster.set_request_fault("instances/train", slow(12));
+        lab.cut_power(FAILED).await;
+        lab.harness.wait_until(60, "the move", |_| lab.rows().iter().any(|row| !row.tried.is_empty())).await;
+        wait_secs(1).await;
+        lab.cluster.set_healing_threshold(Some(30));
+        lab.cluster.set_request_fault("instances/train", None);
+        wait_secs(60).await;
+        assert!(lab.row("default", "train").moved);
+        worker.kill().await;
+        let _next = lab.start_worker();
+        wait_secs(90).await;
+        assert_eq!(lab.requests("PATCH", "instances").len(), 0, "{autostart}");
+
+        lab.cluster.set_healing_threshold(None);
+        lab.wait_ended(60, 1).await;
+        assert_eq!(lab.cluster.cluster_group("default", "train").unwrap().as_deref(), Some("default"));
+        assert_eq!(lab.running_on("default", "train").len(), usize::from(autostart == "true"));
     }
 }
