@@ -95,8 +95,10 @@ def measure(series: str, seconds: int) -> dict[str, str]:
         stack.callback(worker.stop)
         starting, leading = load(cluster, START_TIME), load(cluster, seconds)
         verdict = api.must(200, "GET", "/apelora/v1/status").json
-        if (verdict["protected"], verdict["instances"]) != (len(MEMBERS), INSTANCES):
-            raise RuntimeError(f"the cluster is not protected: {verdict}")
+        # The unmanaged bridges stay a risk on purpose: the worker then asks every member for each of them.
+        risks = {finding["code"] for finding in verdict["findings"] if finding["level"] != "protected"}
+        if (risks, verdict["instances"]) != ({"unmanaged_nic"}, INSTANCES):
+            raise RuntimeError(f"the worker has not settled: {verdict}")
         return {
             f"Incus {cluster.version}, idle": f"{idle:.1f} %",
             "in a worker's first minute": f"{starting:.1f} %",

@@ -121,6 +121,14 @@ findings! {
         "Free memory on the other servers, or add some.";
     NoRestartTarget, AtRisk, Never, PLACEMENT, "No other server may take an instance, as under a placement group.",
         "If an instance need not move, set its cluster.evacuate to stop.";
+    UnmanagedNic, AtRisk, Never, Some(("Guide: unmanaged NICs", "recovery#unmanaged-nics")),
+        "Only a NIC that Incus does not manage keeps an instance from restarting elsewhere.",
+        "Set its cluster.evacuate to migrate if every server has the NIC's parent, or else to stop.";
+    OnlyOvnDatabase, AtRisk, Never, SERVICES, "One server holds the only OVN database.",
+        "Replicate it on three hosts, and name them all in network.ovn.northbound_connection.";
+    OnlyLinstorController, AtRisk, Never, SERVICES, "One server holds the only LINSTOR controller.",
+        "Move it out of the cluster or let it fail over, and put its new address into \
+         storage.linstor.controller_connection.";
     OtherFailure, AtRisk, Never, None, "Another failure is under way.", "";
     MayBeSwapped, AtRisk, Never, AT_RISK, "A BMC could be that of a silent server.",
         "Bring the other server back, or remove it from the BMC map if it has left the cluster.";
@@ -237,6 +245,7 @@ const NETWORK_LEASE: Link = Some(("Guide: the network lease", "network-lease#wha
 const STORAGE_LEASES: Link = Some(("Storage leases", "storage-leases"));
 const WHAT_RESTARTS: Link = Some(("What restarts", "recovery#what-restarts"));
 const PLACEMENT: Link = Some(("Where instances go", "recovery#where-instances-go"));
+const SERVICES: Link = Some(("Guide: OVN and LINSTOR", "recovery#ovn-and-linstor"));
 const RESTARTS_WAIT: Link = Some(("When restarts wait", "recovery#when-restarts-wait"));
 
 impl FindingKind {

@@ -29,6 +29,7 @@ pub mod foreign_text;
 pub mod guard;
 pub mod identity;
 pub mod ids;
+pub mod layout;
 pub mod limits;
 pub mod memory_store;
 pub mod move_back;

@@ -12,6 +12,7 @@ use crate::decision_input::World;
 use crate::forecast::Forecast;
 use crate::guard::{Finding, Guard};
 use crate::ids::{MemberName, RecordId};
+use crate::layout::Layout;
 use crate::network_lease::{NetworkLeaseStatus, ValveGap};
 use crate::proof::PowerState;
 use crate::recovery::RestartStep;
@@ -50,6 +51,9 @@ pub struct StatusDocument<W = World> {
     /// The program that runs the cluster, as far as this leader has seen.
     #[serde(default, skip_serializing_if = "Product::is_incus")]
     pub product: Product,
+    /// What the cluster's own settings put in the way of a restart.
+    #[serde(default)]
+    pub layout: Layout,
 }
 
 /// The latest pass.

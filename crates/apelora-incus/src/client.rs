@@ -229,7 +229,7 @@ impl Client {
     /// The error is [`RefusalKind::NotFound`] if the answering member has no such network, or hides it. Bridges
     /// belong to the project `default`, which a restricted client certificate may not be allowed to see.
     pub async fn is_managed_bridge(&self, name: &str, deadline: Instant) -> Result<bool, IncusError> {
-        let network = self.network(None, name, deadline).await?;
+        let network = self.network(ApiRequest::Network { project: None, name }, deadline).await?;
         Ok(network.is_some_and(|network| network.is_managed_bridge()))
     }
 
@@ -246,18 +246,30 @@ impl Client {
         name: &str,
         deadline: Instant,
     ) -> Result<bool, IncusError> {
-        let network = self.network(Some(project), name, deadline).await?;
+        let network = self.network(ApiRequest::Network { project: Some(project), name }, deadline).await?;
         Ok(network.is_some_and(|network| network.uses_kernel()))
+    }
+
+    /// Reads whether `member` has a network interface or a network called `name`.
+    pub async fn has_interface(
+        &self,
+        member: &str,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<bool, IncusError> {
+        match self.network(ApiRequest::Interface { member, name }, deadline).await {
+            Err(error) if error.refusal() == Some(RefusalKind::NotFound) => Ok(false),
+            answer => answer.map(|_| true),
+        }
     }
 
     /// Returns `None` for an unmanaged interface whose type Incus cannot find out.
     async fn network(
         &self,
-        project: Option<&str>,
-        name: &str,
+        request: ApiRequest<'_>,
         deadline: Instant,
     ) -> Result<Option<RawNetwork>, IncusError> {
-        match self.get_object::<RawNetwork>(ApiRequest::Network { project, name }, deadline).await {
+        match self.get_object::<RawNetwork>(request, deadline).await {
             Ok((network, _)) => Ok(Some(network)),
             Err(error) if network::shows_unmanaged(&error.problem) => Ok(None),
             Err(error) => Err(error),

@@ -19,8 +19,10 @@ pub struct Device {
     pub path: Option<String>,
     /// The managed network of a network interface.
     pub network: Option<String>,
-    /// The `parent` of a network interface with `nictype=bridged`.
-    pub bridge: Option<String>,
+    /// The host's interface that a network interface is attached to.
+    pub parent: Option<String>,
+    /// Whether the instance defines it itself. Otherwise a profile does.
+    pub is_own: bool,
     /// Whether the device has the setting `attached`. Among custom volumes, only ISO volumes may have it.
     pub ejectable: bool,
     /// The `nictype` of a network interface. One that names a `network` needs none.
@@ -48,6 +50,18 @@ pub enum DevicePath<'a> {
 const GENERATED_SOURCES: [&str; 4] = ["cloud-init:config", "agent:config", "tmpfs:", "tmpfs-overlay:"];
 
 impl Device {
+    /// The `parent` of a network interface with `nictype=bridged`.
+    pub(crate) fn bridge(&self) -> Option<&str> {
+        self.parent.as_deref().filter(|_| self.nic_type.as_deref() == Some("bridged"))
+    }
+
+    /// Whether it is a network interface that takes no hardware, and so works on any host that has its parent.
+    #[must_use]
+    pub fn is_virtual_nic(&self) -> bool {
+        self.kind == "nic"
+            && matches!(self.nic_type.as_deref(), Some("bridged" | "macvlan" | "ipvlan" | "routed" | "p2p"))
+    }
+
     /// The way by which the device sends or writes to the outside.
     #[must_use]
     pub fn outward_path(&self) -> DevicePath<'_> {
@@ -61,7 +75,7 @@ impl Device {
             "nic" if !self.is_accelerated => match (self.network.as_deref(), self.nic_type.as_deref()) {
                 (Some(network), _) => DevicePath::Network(network),
                 (None, Some("macvlan" | "routed" | "p2p")) => DevicePath::Kernel,
-                (None, _) => self.bridge.as_deref().map_or(DevicePath::Unknown, DevicePath::Bridge),
+                (None, _) => self.bridge().map_or(DevicePath::Unknown, DevicePath::Bridge),
             },
             _ => DevicePath::Unknown,
         }
@@ -70,7 +84,8 @@ impl Device {
     /// Whether Incus moves the device under `cluster.evacuate=auto`, provided that its pool is shared.
     ///
     /// Source: `tests/data/incus/README.md` section 3.
-    pub(crate) fn can_migrate(&self, managed_bridges: &BTreeSet<String>) -> bool {
+    #[must_use]
+    pub fn can_migrate(&self, managed_bridges: &BTreeSet<String>) -> bool {
         match self.kind.as_str() {
             "none" | "tpm" => true,
             "disk" => {
@@ -78,8 +93,7 @@ impl Device {
                     || self.source.as_deref().is_some_and(|source| GENERATED_SOURCES.contains(&source))
             }
             "nic" => {
-                self.network.is_some()
-                    || self.bridge.as_ref().is_some_and(|bridge| managed_bridges.contains(bridge))
+                self.network.is_some() || self.bridge().is_some_and(|bridge| managed_bridges.contains(bridge))
             }
             _ => false,
         }
@@ -118,7 +132,8 @@ impl RawDevice {
             source: non_empty(self.source),
             path: non_empty(self.path),
             network: non_empty(self.network),
-            bridge: non_empty(self.parent).filter(|_| self.nictype.as_deref() == Some("bridged")),
+            parent: non_empty(self.parent),
+            is_own: false,
             ejectable: non_empty(self.attached).is_some(),
             nic_type: non_empty(self.nictype),
             is_accelerated: non_empty(self.acceleration).is_some_and(|mode| mode != "none"),

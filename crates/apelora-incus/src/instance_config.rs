@@ -51,6 +51,8 @@ pub struct InstanceConfig {
     pub has_raw_config: bool,
     /// The instance's devices, ordered by name.
     pub devices: Vec<Device>,
+    /// The names of its profiles.
+    pub profiles: Vec<String>,
 }
 
 /// The value of `boot.autostart`: whether an instance starts with its server.
@@ -127,7 +129,7 @@ impl InstanceConfig {
     /// The `parent` of each network interface with `nictype=bridged`.
     #[must_use]
     pub fn bridges(&self) -> BTreeSet<String> {
-        self.devices.iter().filter_map(|device| device.bridge.clone()).collect()
+        self.devices.iter().filter_map(|device| device.bridge().map(str::to_owned)).collect()
     }
 
     /// Whether a custom volume is attached that may tie the instance to others.
@@ -218,7 +220,8 @@ pub(crate) struct RawConfig {
     #[serde(deserialize_with = "nullable")]
     config: Option<JsonObject<IgnoredAny>>,
     #[serde(deserialize_with = "nullable")]
-    devices: Option<IgnoredAny>,
+    devices: Option<BTreeMap<String, IgnoredAny>>,
+    profiles: Option<Vec<String>>,
     expanded_config: Option<JsonObject<Settings>>,
     expanded_devices: Option<UniqueMap<JsonObject<RawDevice>>>,
 }
@@ -290,6 +293,11 @@ impl RawConfig {
             settings.raw_qemu_scriptlet,
         ];
         let placement_group = non_empty(settings.placement_group);
+        let own = self.devices.unwrap_or_default();
+        let device = |(name, JsonObject(raw))| Device {
+            is_own: own.contains_key(&name),
+            ..RawDevice::into_device(raw, name)
+        };
         Ok(Some(InstanceConfig {
             architecture: self.architecture,
             ephemeral: self.ephemeral,
@@ -307,7 +315,8 @@ impl RawConfig {
             last_power: non_empty(settings.last_power),
             memory: non_empty(settings.memory),
             has_raw_config: raw.iter().flatten().any(|text| !text.is_empty()),
-            devices: devices.into_iter().map(|(name, JsonObject(device))| device.into_device(name)).collect(),
+            devices: devices.into_iter().map(device).collect(),
+            profiles: self.profiles.unwrap_or_default(),
         }))
     }
 }

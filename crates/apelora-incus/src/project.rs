@@ -15,6 +15,8 @@ pub struct Project {
     pub allowed_groups: Option<Vec<String>>,
     /// Whether the project uses the custom volumes of the project `default` (`features.storage.volumes` is off).
     pub shares_default_volumes: bool,
+    /// Whether it uses the profiles of that project (`features.profiles` is off).
+    pub shares_default_profiles: bool,
 }
 
 #[derive(Deserialize)]
@@ -30,6 +32,8 @@ struct Settings {
     groups: Option<String>,
     #[serde(rename = "features.storage.volumes")]
     own_volumes: Option<String>,
+    #[serde(rename = "features.profiles")]
+    own_profiles: Option<String>,
 }
 
 impl From<RawProject> for Project {
@@ -40,6 +44,7 @@ impl From<RawProject> for Project {
             .filter(|groups| is_true(settings.restricted.as_deref()) && !groups.trim().is_empty())
             .map(|groups| groups.split(',').map(|group| group.trim().to_owned()).collect());
         let shares_default_volumes = !is_true(settings.own_volumes.as_deref());
-        Self { name: raw.name, allowed_groups, shares_default_volumes }
+        let shares_default_profiles = !is_true(settings.own_profiles.as_deref());
+        Self { name: raw.name, allowed_groups, shares_default_volumes, shares_default_profiles }
     }
 }

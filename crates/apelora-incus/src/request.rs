@@ -31,6 +31,7 @@ pub(crate) enum ApiRequest<'a> {
     Pools { project: Option<&'a str> },
     CustomVolume { project: &'a str, pool: &'a str, name: &'a str },
     Network { project: Option<&'a str>, name: &'a str },
+    Interface { member: &'a str, name: &'a str },
     Events,
     Projects,
     PlacementGroup { project: &'a str, name: &'a str },
@@ -76,6 +77,7 @@ impl ApiRequest<'_> {
             | Self::Pools { .. }
             | Self::CustomVolume { .. }
             | Self::Network { .. }
+            | Self::Interface { .. }
             | Self::Trusted
             | Self::Projects
             | Self::PlacementGroup { .. }
@@ -140,6 +142,7 @@ impl ApiRequest<'_> {
                 check_name("pool", pool)?;
                 check_name("volume", name)
             }
+            Self::Interface { member, name } => check_name(TARGET, member).and(check_name("network", name)),
             Self::Network { project, name } => {
                 project.map_or(Ok(()), |project| check_name("project", project))?;
                 check_name("network", name)
@@ -187,6 +190,9 @@ impl ApiRequest<'_> {
             Self::Network { project: None, name } => format!("/1.0/networks/{}", encode(name)),
             Self::Network { project: Some(project), name } => {
                 format!("/1.0/networks/{}?project={}", encode(name), encode(project))
+            }
+            Self::Interface { member, name } => {
+                format!("/1.0/networks/{}?target={}", encode(name), encode(member))
             }
             Self::Events => "/1.0/events?type=lifecycle&all-projects=true".to_owned(),
             Self::Projects => "/1.0/projects?recursion=1".to_owned(),

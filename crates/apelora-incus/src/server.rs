@@ -47,6 +47,10 @@ pub struct ServerInfo {
     /// A daemon lists only the drivers whose tools it found. A driver that it omits is in this set if it is
     /// remote in Incus 7.0.
     pub remote_drivers: Option<BTreeSet<String>>,
+    /// The hosts in `network.ovn.northbound_connection`. Empty if it names none, or is hidden.
+    pub ovn_databases: Vec<String>,
+    /// The hosts in `storage.linstor.controller_connection`. Empty if it names none, or is hidden.
+    pub linstor_controllers: Vec<String>,
 }
 
 /// The value of `cluster.healing_threshold`, which enables Incus' built-in healing.
@@ -119,6 +123,21 @@ fn remote_drivers(list: &RawValue) -> Option<BTreeSet<String>> {
     (!listed.is_empty()).then(|| remote.chain(omitted).map(str::to_owned).collect())
 }
 
+/// The hosts in a list of OVN's addresses (`ssl:HOST:PORT`) or of URLs. A Unix socket gives an empty name.
+fn hosts(list: &str) -> Vec<String> {
+    let host = |address: &str| {
+        let without_method =
+            || ["tcp:", "ssl:", "unix:"].iter().find_map(|method| address.strip_prefix(method));
+        let rest = address.split_once("://").map(|(_, rest)| rest).or_else(without_method).unwrap_or(address);
+        let host = match rest.strip_prefix('[') {
+            Some(ipv6) => ipv6.split(']').next(),
+            None => rest.split([':', '/']).next(),
+        };
+        host.unwrap_or_default().to_owned()
+    };
+    list.split(',').map(str::trim).filter(|address| !address.is_empty()).map(host).collect()
+}
+
 impl TryFrom<RawServer> for ServerInfo {
     type Error = Problem;
 
@@ -164,6 +183,23 @@ impl TryFrom<RawServer> for ServerInfo {
             offline_threshold,
             shutdown_timeout: minutes.map(|minutes| Duration::from_secs(60 * u64::from(minutes))),
             remote_drivers: environment.storage_supported_drivers.as_deref().and_then(remote_drivers),
+            ovn_databases: hosts(&config.take("network.ovn.northbound_connection").unwrap_or_default()),
+            linstor_controllers: hosts(
+                &config.take("storage.linstor.controller_connection").unwrap_or_default(),
+            ),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::hosts;
+
+    #[test]
+    fn hosts_are_found_in_the_addresses_of_ovn_and_linstor() {
+        assert_eq!(hosts("ssl:192.0.2.1:6641, tcp:[2001:db8::1]:6641,"), ["192.0.2.1", "2001:db8::1"]);
+        assert_eq!(hosts("http://s1:3370,https://s2.example/,s3:3370,s4"), ["s1", "s2.example", "s3", "s4"]);
+        assert_eq!(hosts("unix:/run/ovn/ovnnb_db.sock"), [""]);
+        assert!(hosts("").is_empty());
     }
 }

@@ -58,12 +58,14 @@ pub(crate) struct ConfigSubset {
 }
 
 /// The keys of the server's configuration that this crate needs.
-const NEEDED_KEYS: [&str; 5] = [
+const NEEDED_KEYS: [&str; 7] = [
     "acme.domain",
     "cluster.healing_threshold",
     "cluster.https_address",
     "cluster.offline_threshold",
     "core.shutdown_timeout",
+    "network.ovn.northbound_connection",
+    "storage.linstor.controller_connection",
 ];
 
 impl ConfigSubset {

@@ -180,6 +180,7 @@ impl StatusBuilder {
             settings: Vec::new(),
             lease_problems: supervisor.storage_lease_problems(),
             roster_problem: None,
+            layout: Default::default(),
             capacity: recovery.capacity().cloned(),
             product: self.notes.product.unwrap_or_default(),
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use apelora_api::{Finding, FindingCode as Code, Level, NetworkLease};
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::{Condition, MemberState};
+use apelora_fencing::layout::Layout;
 use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::status::{AwayInstances, InstanceStatus, MapStatus, MemberStatus};
 use apelora_fencing::stored_rows::DoubleRun;
@@ -69,6 +70,8 @@ pub struct CurrentPass<'a> {
     pub lease_problems: &'a [String],
     /// Why the leader cannot use the roster of the network lease, with the remedy.
     pub roster_problem: Option<&'a str>,
+    /// What the cluster's own settings put in the way of a restart.
+    pub layout: &'a Layout,
     /// The program that runs the cluster.
     pub product: Product,
 }

@@ -16,6 +16,7 @@ mod headline;
 mod holds;
 mod hosts;
 mod instances;
+mod layout;
 mod notes;
 mod protection;
 mod succession;
@@ -50,6 +51,7 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
             let causes = protection::causes(facts, leading, &placed);
             findings.extend(failures::findings(facts, &placed));
             findings.extend(protection::findings(facts, leading, &causes));
+            findings.extend(layout::findings(facts, leading, &placed));
             findings.extend(valves::warnings(facts, leading));
             findings.extend(bmc_maps::findings(facts, leading));
             findings.extend(hosts::about_members(facts));
@@ -105,19 +107,10 @@ pub fn instances(facts: &Facts<'_>) -> Instances {
     let placed = instances::place(&facts.servers);
     let causes = facts.watch.usable().ok().map(|leading| protection::causes(facts, leading, &placed));
     let describe = |instance: &Placed<'_>| {
-        // Another instance's lack of room does not keep this one from moving.
         let protection = causes.as_ref().and_then(|causes| causes.get(instance.member));
         let causes = protection.map(|protection| &protection.causes);
-        let is_barrable = protection.is_some_and(Protection::is_barrable);
-        let spares = |cause: &Cause| match cause {
-            Cause::Stays(..) => true,
-            // Nor does an instance that only the BMC could help.
-            _ => {
-                let is_others = matches!(cause, Cause::PastValve(..)) || cause.is_about_bmc();
-                is_others && is_barrable && instance.status.valve_gap.is_none()
-            }
-        };
-        let is_recovered = causes.is_some_and(|causes| causes.iter().all(spares));
+        let is_recovered = protection.is_some_and(|protection| protection.covers(instance));
+        let tie = facts.watch.usable().ok().and_then(|leading| layout::tie_of(leading.layout, instance));
         let activity = instance.status.activity.clone().filter(|_| current);
         PlacedInstance {
             project: instance.status.project.clone(),
@@ -142,7 +135,7 @@ pub fn instances(facts: &Facts<'_>) -> Instances {
                 {
                     format!("{} But {} is not protected: {cause}.", instance.status.sentence, instance.member)
                 }
-                _ => instance.status.sentence.clone(),
+                _ => tie.map_or_else(|| instance.status.sentence.clone(), layout::instance_sentence),
             },
         }
     };

@@ -37,7 +37,7 @@ pub(crate) fn about_cluster(
         .chain(unknown_database(leading))
         .chain(storage_leases(leading))
         .chain(valves::single_network(facts))
-        .chain(immovable(facts, placed))
+        .chain(immovable(facts, leading, placed))
         .chain(left_stopped(placed, Activity::Running))
         .chain(left_stopped(placed, Activity::Stopped))
         .map(Finding::from)
@@ -206,12 +206,14 @@ fn unbound(facts: &Facts<'_>) -> Option<Draft> {
     })
 }
 
-/// Names the instances that a failure would leave down. Those that are down already have their own finding.
-fn immovable(facts: &Facts<'_>, placed: &[Placed<'_>]) -> Option<Draft> {
+/// Names the instances that a failure would leave down. Those that are down already, or that only a NIC ties, have
+/// their own findings.
+fn immovable(facts: &Facts<'_>, leading: &CurrentPass<'_>, placed: &[Placed<'_>]) -> Option<Draft> {
     let runs = |instance: &&Placed<'_>| {
         facts.members().any(|server| server.name == instance.member && server.runs())
     };
     let stuck = placed.iter().filter(|instance| instance.is_immovable()).filter(runs);
+    let stuck = stuck.filter(|instance| crate::layout::tie_of(leading.layout, instance).is_none());
     let names: Names =
         stuck.map(|instance| format!("{} (on {})", instance.label(), instance.member)).collect();
     (!names.is_empty()).then(|| {

@@ -7,6 +7,7 @@ use apelora_api::{Finding, FindingCode as Code, FindingKind, OpenEnum, Unarmed, 
 use apelora_fencing::condition::{MemberState, persistent_reason_text};
 use apelora_fencing::forecast::Doubt;
 use apelora_fencing::foreign_text::shell_quote;
+use apelora_fencing::layout::Service;
 use apelora_fencing::proof_kind::NetworkLeaseRule;
 use apelora_fencing::reason::ReasonKind;
 use apelora_fencing::restart_plan::StayReason;
@@ -20,7 +21,7 @@ use crate::findings::{Draft, finding};
 use crate::instances::Placed;
 use crate::succession::{self, LocatedWorker};
 use crate::text::{Names, group};
-use crate::{hosts, valves, ways};
+use crate::{hosts, layout, valves, ways};
 
 const JUST_BACK: &str = "A server has only just come back, so that may pass.";
 const WHEN_BACK: &str = "That may pass when all servers are back in service.";
@@ -64,6 +65,10 @@ pub(crate) enum Cause {
     PastValve(Option<ValveGap>, Names),
     /// The named worker could lead next, and too few agents answer it.
     SuccessorLacksAgents(String),
+    /// Only unmanaged NICs tie the named instances to it. Another finding has the remedy.
+    UnmanagedNic(Names),
+    /// The named member, which is this one or has failed, holds a service that starts need.
+    SoleService(Service, MemberName),
 }
 
 /// Whether and how a member is protected.
@@ -78,6 +83,19 @@ pub(crate) struct Protection {
 }
 
 impl Protection {
+    /// Whether a failure now would be recovered for `instance`, if its own plan moves it.
+    pub(crate) fn covers(&self, instance: &Placed<'_>) -> bool {
+        self.causes.iter().all(|cause| match cause {
+            // What holds other instances does not keep this one from moving.
+            Cause::Stays(..) | Cause::UnmanagedNic(_) => true,
+            // Nor does an instance that only the BMC could help.
+            _ => {
+                let is_others = matches!(cause, Cause::PastValve(..)) || cause.is_about_bmc();
+                is_others && self.is_barrable() && instance.status.valve_gap.is_none()
+            }
+        })
+    }
+
     /// Whether one of its proofs is a bar.
     pub(crate) fn is_barrable(&self) -> bool {
         self.proofs.iter().any(|proof| proof.rules().network_lease == NetworkLeaseRule::IsBar)
@@ -111,7 +129,11 @@ pub(crate) fn causes<'a>(facts: &Facts<'a>, leading: &CurrentPass<'_>, placed: &
         MemberState::Unknown => Cause::Away("its state is not known").into(),
         MemberState::Booting => Cause::Away("it may be booting").into(),
         _ if !server.runs() => Cause::Away("it is silent").into(),
-        _ => of_running_server(server, leader.as_ref(), &workers, placed, witnesses),
+        _ => {
+            let mut protection = of_running_server(server, leader.as_ref(), &workers, placed, witnesses);
+            protection.causes.extend(layout::causes(facts, leading.layout, server.name, placed));
+            protection
+        }
     };
     facts.members().map(|server| (server.name, of_server(server))).collect()
 }
@@ -288,6 +310,13 @@ impl Cause {
             Self::Stays(_, instances) => return format!("no other server can take {instances}"),
             Self::Unarmed { cause, has_bmc: true, .. } => cause,
             Self::Unarmed { cause, .. } => return format!("it has no BMC, and {cause}"),
+            Self::UnmanagedNic(instances) => return format!("an unmanaged NIC ties {instances} to it"),
+            Self::SoleService(Service::OvnDatabase, holder) => {
+                return format!("starts need the only OVN database, which is on {holder}");
+            }
+            Self::SoleService(Service::LinstorController, holder) => {
+                return format!("starts need the only LINSTOR controller, which is on {holder}");
+            }
             Self::BarPaused => "a bar or a power-off of it was tried a moment ago",
             Self::SuccessorLacksAgents(worker) => {
                 return format!("worker {worker} could lead, and too few lease agents answer it");
@@ -299,7 +328,7 @@ impl Cause {
     /// Returns `None` if another finding reports the cause.
     fn kind(&self) -> Option<FindingKind> {
         let code = match self {
-            Self::Away(_) => return None,
+            Self::Away(_) | Self::UnmanagedNic(_) => return None,
             Self::OtherVersion => Code::OtherVersion,
             Self::LeaderChanges => Code::LeaderChanges,
             Self::Refused(reason) => return Some(FindingKind::refusal(*reason)),
@@ -311,6 +340,8 @@ impl Cause {
             Self::Doubt(Doubt::OtherFailure) => Code::OtherFailure,
             Self::Doubt(Doubt::MayBeSwapped) => Code::MayBeSwapped,
             Self::DryRun | Self::NotEnabled => return Some(FindingKind::refusal(ReasonCode::DryRun)),
+            Self::SoleService(Service::OvnDatabase, _) => Code::OnlyOvnDatabase,
+            Self::SoleService(Service::LinstorController, _) => Code::OnlyLinstorController,
             Self::OnlyWorker => Code::OnlyWorker,
             Self::Database => Code::OnlyDatabase,
             Self::SuccessorLacksBmc(_) => Code::SuccessorLacksBmc,
@@ -362,7 +393,7 @@ impl Cause {
         let show = || Some(format!("apelora member show {}", shell_quote(member)));
         let (usual, or_stay) = (self.kind()?.remedy, Code::NoRestartTarget.kind().remedy);
         Some(match self {
-            Self::Away(_) => return None,
+            Self::Away(_) | Self::UnmanagedNic(_) => return None,
             Self::OtherVersion => person(usual, Some("apelora version".into())),
             Self::Unarmed { why, remedy, has_bmc, .. } => {
                 unarmed_remedy(*why, remedy.as_deref(), *has_bmc, context)
@@ -450,7 +481,7 @@ impl Cause {
             Self::OnlyWorker => {
                 person(&format!("A failure of {member} would end the leading worker too. {usual}"), None)
             }
-            Self::Database => person(usual, None),
+            Self::Database | Self::SoleService(..) => person(usual, None),
             Self::SuccessorLacksBmc(worker) => Remedy::Person(
                 format!("Give {worker} the same BMC map and passwords as the leading worker. {usual}"),
                 Some(ALIGN_COMMAND.to_owned()),

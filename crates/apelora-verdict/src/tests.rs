@@ -2,6 +2,7 @@
 
 mod first_glance;
 mod hosts;
+mod layout;
 mod lxd;
 mod network_lease;
 mod upkeep;
@@ -9,6 +10,7 @@ mod upkeep;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::forecast::Forecast;
+use apelora_fencing::layout::Layout;
 use apelora_fencing::status::{InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus};
 use apelora_fencing::stored_rows::DoubleRun;
 use apelora_fencing::worker_report::{Host, WorkerReport};
@@ -34,8 +36,11 @@ struct Cluster {
     shared: Option<apelora_sharing::Shared>,
     lease_problems: Vec<String>,
     roster_problem: Option<&'static str>,
+    layout: Layout,
     product: Product,
 }
+
+static NO_LAYOUT: Layout = Layout { sole_services: Vec::new(), nic_ties: Vec::new() };
 
 const NAMES: [&str; 4] = ["s1", "s2", "s3", "s4"];
 
@@ -137,6 +142,7 @@ impl Cluster {
             shared: None,
             lease_problems: Vec::new(),
             roster_problem: None,
+            layout: Layout::default(),
             product: Product::Incus,
         }
     }
@@ -201,6 +207,7 @@ impl Cluster {
                 map: &map,
                 lease_problems: &self.lease_problems,
                 roster_problem: self.roster_problem,
+                layout: &self.layout,
                 product: self.product,
             })),
             servers: servers.collect(),
@@ -485,6 +492,7 @@ fn a_short_gap_in_the_leader_s_view_wakes_nobody() {
             map: &map,
             lease_problems: &[],
             roster_problem: None,
+            layout: &NO_LAYOUT,
             product: Product::Incus,
         })
     };

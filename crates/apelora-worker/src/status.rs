@@ -35,8 +35,8 @@ pub(crate) fn change_key(status: &StatusDocument) -> String {
     }
     let _ = write!(
         change_key,
-        "{};{:?};{:?};{:?};{:?};",
-        status.dry_run, status.settings, status.in_progress, status.map, status.roster_problem
+        "{};{:?};{:?};{:?};{:?};{:?};",
+        status.dry_run, status.settings, status.in_progress, status.map, status.roster_problem, status.layout
     );
     for member in &status.members {
         let reasons: Vec<_> = member.guards.iter().map(|guard| &guard.reason).collect();

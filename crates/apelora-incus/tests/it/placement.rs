@@ -61,7 +61,7 @@ async fn projects_say_which_groups_and_volumes_they_use() {
         {"name": "odd", "config": {"restricted": true}},
         null,
         {"name": "tenant", "config": {"restricted": "true", "restricted.cluster.groups": "a, b"}},
-        {"name": "open", "config": {"restricted": "false", "restricted.cluster.groups": "a"}},
+        {"name": "open", "config": {"features.profiles": "true", "restricted": "false", "restricted.cluster.groups": "a"}},
         {"name": "any", "config": {"restricted": "true", "restricted.cluster.groups": ""}},
         {"name": "bare", "config": null},
     ]);
@@ -69,6 +69,7 @@ async fn projects_say_which_groups_and_volumes_they_use() {
         name: name.to_owned(),
         allowed_groups,
         shares_default_volumes,
+        shares_default_profiles: name != "open",
     };
     assert_eq!(
         client(list).projects(far_deadline()).await.unwrap(),

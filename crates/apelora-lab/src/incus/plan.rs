@@ -41,6 +41,8 @@ pub struct ClusterPlan {
     pub restricted_lists_pools: bool,
     /// Whether the cluster answers as LXD 6.9 does, where that differs.
     pub is_lxd: bool,
+    /// Further settings of the servers, which have no effect.
+    pub settings: Vec<(String, String)>,
     /// LXD's placement groups.
     pub placement_groups: Vec<PlacementGroupPlan>,
 }
@@ -70,6 +72,7 @@ impl ClusterPlan {
             reports_drivers: true,
             restricted_lists_pools: false,
             is_lxd: false,
+            settings: Vec::new(),
             placement_groups: Vec::new(),
         }
     }

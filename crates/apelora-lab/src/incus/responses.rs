@@ -147,6 +147,9 @@ impl ClusterState {
         if let Some(domain) = &self.acme_domain {
             config["acme.domain"] = domain.as_str().into();
         }
+        for (key, value) in &self.plan.settings {
+            config[key] = value.as_str().into();
+        }
         if let Some(healing) = self.plan.healing_threshold {
             config["cluster.healing_threshold"] = healing.to_string().into();
         }

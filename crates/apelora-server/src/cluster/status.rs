@@ -105,6 +105,7 @@ impl ClusterSnapshot {
                 refuses_certificate: report.pass.as_ref().is_some_and(|pass| pass.refuses_certificate),
                 map: &report.map,
                 lease_problems: &report.lease_problems,
+                layout: &report.layout,
                 roster_problem: report.roster_problem.as_deref(),
                 product: report.product,
             }),

@@ -237,6 +237,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
     StatusDocument {
         lease_problems: Vec::new(),
         roster_problem: None,
+        layout: Default::default(),
         product: apelora_fencing::Product::Incus,
         capacity: None,
         worker: WORKER.to_owned(),

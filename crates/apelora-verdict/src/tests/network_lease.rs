@@ -298,6 +298,7 @@ fn a_closed_valve_calls_a_person_at_once() {
         map: &map,
         lease_problems: &[],
         roster_problem: None,
+        layout: &NO_LAYOUT,
         product: Product::Incus,
     });
     let status = cluster.judge(Some(blind), verdict);

@@ -31,6 +31,8 @@ fn answer(responder: &str, members: Vec<Member>) -> View {
         offline_threshold: None,
         shutdown_timeout: None,
         remote_drivers: None,
+        ovn_databases: Vec::new(),
+        linstor_controllers: Vec::new(),
     };
     View { server, members }
 }

@@ -1,11 +1,13 @@
 //! The cluster's pools, bridges, projects and placement groups, which decide whether an instance can run on another member.
 
+mod nic_ties;
 mod reader;
 mod valve_gap;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use apelora_fencing::layout::Service;
 use apelora_fencing::network_lease::ValveGap;
 use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::restart_plan::{Evacuate, GroupRule, Instance, PlacementGroup};
@@ -36,6 +38,7 @@ impl IncusCluster {
             client.instances(deadline).await.map_err(|err| err.to_string())?;
         let attested = &self.config.shared_pools;
         let catalog = self.catalog.refresh(&client, &instances, attested).await;
+        self.catalog.check_parents(&client, catalog.nic_ties(&instances, attested), &self.member_names());
         let describe = |instance| catalog.describe(instance, attested);
         Ok(Listing { instances: instances.iter().map(describe).collect(), unnamed })
     }
@@ -70,6 +73,8 @@ struct Catalog {
     is_lab: bool,
     /// The projects that use the custom volumes of the project `default`.
     default_volume_projects: BTreeSet<String>,
+    /// The projects that use its profiles.
+    default_profile_projects: BTreeSet<String>,
 }
 
 /// The pools that instances use.
@@ -79,6 +84,8 @@ struct PoolCatalog {
     pools: BTreeMap<String, Option<Pool>>,
     remote_drivers: Option<BTreeSet<String>>,
     is_lxd: bool,
+    /// The hosts at which the cluster reaches each service.
+    services: Vec<(Service, Vec<String>)>,
     /// The pairs of project and pool that have been looked up.
     uses: BTreeSet<(String, String)>,
     /// Why the latest reading is incomplete.

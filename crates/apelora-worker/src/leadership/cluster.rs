@@ -8,6 +8,7 @@ use std::time::Duration;
 use apelora_fencing::cluster_view::MemberReport;
 use apelora_fencing::cluster_view::{ClusterView, NewConnection, ViewError};
 use apelora_fencing::ids::ClusterId;
+use apelora_fencing::layout::Layout;
 use apelora_fencing::{BootTime, Clock, MemberName};
 use apelora_http::{Dial, Endpoint, Network};
 use apelora_incus::{Client, IncusError, View};
@@ -75,6 +76,10 @@ pub(crate) trait ClusterSource: Send + Sync {
     fn answers<'a>(&'a self, member: &'a MemberName) -> BoxFuture<'a, bool>;
     /// Returns a new client for the endpoint to which a new connection worked, or else that answered last.
     fn client(&self) -> Option<Client>;
+    /// Returns what the cluster's settings put in the way of a restart, as of the latest list of instances.
+    fn layout(&self) -> Layout {
+        Layout::default()
+    }
     /// Returns the member of the latest list that has the name or the IP address `host`.
     fn member_at(&self, _host: &str) -> Option<MemberName> {
         None
@@ -227,6 +232,11 @@ impl IncusCluster {
         }
     }
 
+    /// The members of the latest list.
+    pub(super) fn member_names(&self) -> Vec<MemberName> {
+        lock(&self.table).members.iter().map(|(name, _)| name.clone()).collect()
+    }
+
     /// Asks endpoints for the member list until two running members have answered.
     ///
     /// Sends each of those to `responders` at once. Other members follow only if there is no such member.
@@ -370,6 +380,18 @@ impl ClusterSource for IncusCluster {
         let address = host.parse().ok();
         let names = Vec::from_iter(address.is_none().then(|| host.to_owned()));
         cluster_view::own_host(None, &lock(&self.table).members, &names, |other| Some(other) == address)
+    }
+
+    fn layout(&self) -> Layout {
+        // These addresses are the members' own view, so a listed loopback address counts too.
+        let listed_at = |address: IpAddr| {
+            let table = lock(&self.table);
+            let mut found = table.members.iter().filter(|(_, listed)| *listed == Some(address));
+            found.next().filter(|_| found.next().is_none()).map(|(name, _)| name.clone())
+        };
+        self.catalog.layout(&self.member_names(), |host| {
+            host.parse().map_or_else(|_| self.member_at(host), listed_at)
+        })
     }
 
     fn set_lease_on(&self, is_on: bool) {

@@ -65,6 +65,7 @@ impl Reporter {
             (context.config.host.clone(), settings(&context.config, self.status.enabled()));
         let notice = self.roster_problem.clone().map(|problem| Notice::RosterUnusable { problem });
         status.roster_problem = notice.map(|notice| notice.to_string());
+        status.layout = context.cluster.layout();
         context.metrics.set_valves(&status.members);
         for member in &mut status.members {
             member.health = context.hardware_health.get(&member.member).map(OpenEnum::Known);

@@ -137,6 +137,7 @@ fn report(age: Duration) -> StatusDocument {
     StatusDocument {
         lease_problems: Vec::new(),
         roster_problem: None,
+        layout: Default::default(),
         product: apelora_fencing::Product::Incus,
         capacity: None,
         worker: "w1".to_owned(),

@@ -68,6 +68,7 @@ impl Night {
                 responders: [pass.responder.as_ref(), pass.second.as_ref()],
                 lease_problems: &document.lease_problems,
                 roster_problem: None,
+                layout: &document.layout,
                 product: document.product,
                 worker: workers[w].as_ref(),
                 problem: pass.problem.as_deref().map(|problem| (problem, ms(pass.list_age_ms))),

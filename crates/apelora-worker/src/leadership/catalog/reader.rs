@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use apelora_fencing::layout::{Layout, NicTie, Service};
 use apelora_fencing::restart_plan::GroupRule;
+use apelora_fencing::{MemberName, OpenEnum};
 use apelora_incus::{Client, IncusError, Instance, InstanceConfig, Pool, Project};
 use futures_util::future::{BoxFuture, join_all};
 
@@ -29,6 +31,8 @@ const NAMED_PAUSES: ReadPauses = ReadPauses {
     after_failure: Duration::from_secs(30),
     after_many_failures: Duration::from_secs(120),
 };
+/// The pauses for an interface that a member lacks, and that a person was asked to add.
+const MISSING_PAUSES: ReadPauses = ReadPauses { after_answer: LIST_PAUSE, ..NAMED_PAUSES };
 /// The pauses for a placement group, whose settings can change at any time.
 const GROUP_PAUSES: ReadPauses =
     ReadPauses { after_answer: LIST_PAUSE, after_failure: INCOMPLETE_PAUSE, after_many_failures: LIST_PAUSE };
@@ -53,6 +57,10 @@ struct CatalogReads {
     networks: NamedReads<NetworkKey>,
     /// The rule of each placement group, by project and name.
     placement_rules: NamedReads<(String, String), GroupRule>,
+    /// The ties of the latest list.
+    nic_ties: Vec<NicTie>,
+    /// Whether each of their parents exists on each member.
+    parents: NamedReads<(String, MemberName)>,
     is_lease_on: bool,
     is_lab: bool,
 }
@@ -87,6 +95,50 @@ impl SharedCatalog {
         self.current()
     }
 
+    /// Remembers `ties`, and asks the members for their parents. Nothing waits for the answers.
+    pub(super) fn check_parents(&self, client: &Client, ties: Vec<NicTie>, members: &[MemberName]) {
+        let mut reads = lock(&self.0);
+        let (found, others) = ties
+            .iter()
+            .flat_map(|tie| parents_on(tie, members))
+            .partition(|key| reads.parents.answer(key) == Some(true));
+        for (keys, pauses) in [(found, NAMED_PAUSES), (others, MISSING_PAUSES)] {
+            reads.parents.refresh(keys, pauses, |(parent, member)| {
+                let client = client.with_own_connection();
+                async move { client.has_interface(member.as_str(), &parent, slow_read_deadline()).await }
+            });
+        }
+        reads.nic_ties = ties;
+    }
+
+    /// Returns the weak points that are known so far. `member_at` finds the member that a host is.
+    pub(in crate::leadership) fn layout(
+        &self,
+        members: &[MemberName],
+        member_at: impl Fn(&str) -> Option<MemberName>,
+    ) -> Layout {
+        let reads = lock(&self.0);
+        let mut nic_ties = reads.nic_ties.clone();
+        for tie in &mut nic_ties {
+            for key in parents_on(tie, members) {
+                let list = match reads.parents.answer(&key) {
+                    Some(true) => continue,
+                    Some(false) => &mut tie.missing,
+                    None => &mut tie.unchecked,
+                };
+                list.entry(key.0).or_default().push(key.1);
+            }
+        }
+        let services = reads.pools.value().unwrap_or_default().services;
+        drop(reads);
+        let sole = |(service, hosts): (Service, Vec<String>)| {
+            let mut holders = hosts.iter().map(|host| member_at(host));
+            let holder = holders.next()??;
+            holders.all(|other| other.as_ref() == Some(&holder)).then_some((OpenEnum::Known(service), holder))
+        };
+        Layout { sole_services: services.into_iter().filter_map(sole).collect(), nic_ties }
+    }
+
     /// Returns what has been read so far.
     pub(super) fn current(&self) -> Catalog {
         let reads = lock(&self.0);
@@ -102,9 +154,20 @@ impl SharedCatalog {
             storage: reads.pools.value().unwrap_or_default(),
             iso_volumes: isos.map(|(volume, _)| volume.clone()).collect(),
             bridges: reads.bridges.reads.iter().filter_map(bridge).collect(),
+            default_profile_projects: projects
+                .clone()
+                .filter(|p| p.shares_default_profiles)
+                .map(|p| p.name)
+                .collect(),
             default_volume_projects: projects.filter(|p| p.shares_default_volumes).map(|p| p.name).collect(),
         }
     }
+}
+
+/// Pairs each parent of `tie` with each member.
+fn parents_on(tie: &NicTie, members: &[MemberName]) -> BTreeSet<(String, MemberName)> {
+    let parents = tie.nics.iter().filter_map(|(_, parent)| parent.as_ref());
+    parents.flat_map(|parent| members.iter().map(|member| (parent.clone(), member.clone()))).collect()
 }
 
 impl CatalogReads {
@@ -127,10 +190,11 @@ impl CatalogReads {
         self.pools.wait(PATIENCE)
     }
 
-    /// The projects say whose volumes an instance uses. That is clear in the project `default`.
+    /// The projects say whose volumes and profiles an instance uses. That is clear in the project `default`.
     fn refresh_projects(&mut self, client: &Client, instances: &[Instance]) -> BoxFuture<'static, ()> {
-        let users =
-            instances.iter().filter(|i| i.config.as_ref().is_some_and(InstanceConfig::has_custom_volumes));
+        let may_share =
+            |it: &InstanceConfig| it.has_custom_volumes() || it.has_local_device(&BTreeSet::new());
+        let users = instances.iter().filter(|i| i.config.as_ref().is_some_and(may_share));
         let needed: BTreeSet<_> = users.map(|i| &i.project).filter(|project| *project != "default").collect();
         let known = self.projects.value().unwrap_or_default();
         let is_complete = needed.iter().all(|name| known.iter().any(|project| project.name == **name));
@@ -188,6 +252,10 @@ impl<K, V> Default for NamedReads<K, V> {
 }
 
 impl<K: Clone + Ord, V: Clone + Default + Send + Sync + 'static> NamedReads<K, V> {
+    fn answer(&self, key: &K) -> Option<V> {
+        self.reads.get(key)?.value()
+    }
+
     /// Returns the answers so far. A name whose requests have all failed gets the default.
     fn answers_or_default(&self) -> BTreeMap<K, V> {
         let answer = |(key, read): (&K, &BackgroundRead<V>)| {
@@ -227,6 +295,10 @@ impl PoolCatalog {
         if let Ok(server) = server {
             self.remote_drivers = server.remote_drivers;
             self.is_lxd = server.is_lxd;
+            self.services = vec![
+                (Service::OvnDatabase, server.ovn_databases),
+                (Service::LinstorController, server.linstor_controllers),
+            ];
         }
         self.uses.extend(uses.into_iter().filter(|(_, pool)| pools.contains_key(pool)));
         self.pools.extend(pools);

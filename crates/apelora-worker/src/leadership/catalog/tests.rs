@@ -20,7 +20,8 @@ fn nic(parent: &str) -> Device {
         kind: "nic".into(),
         pool: None,
         path: None,
-        bridge: Some(parent.into()),
+        nic_type: Some("bridged".into()),
+        parent: Some(parent.into()),
         ..disk("", None, "eth0")
     }
 }
@@ -57,6 +58,7 @@ fn instance(change: impl FnOnce(&mut InstanceConfig)) -> apelora_incus::Instance
         last_power: Some("RUNNING".into()),
         memory: None,
         has_raw_config: false,
+        profiles: vec!["default".into()],
         devices: vec![disk("shared", None, "/")],
     };
     change(&mut config);
@@ -196,4 +198,59 @@ fn raw_settings_are_a_gap_outside_of_labs() {
     let listed = instance(|config| config.has_raw_config = true);
     let gap = |is_lab| Catalog { is_lab, ..catalog() }.describe(&listed, &[]).settings.unwrap().valve_gap;
     assert_eq!((gap(false), gap(true)), (Some(ValveGap::Device), None));
+}
+
+/// An instance on the unmanaged bridge of its profile.
+fn on_bridge(name: &str, change: impl FnOnce(&mut InstanceConfig)) -> apelora_incus::Instance {
+    let bridged = instance(|config| {
+        config.devices.push(nic("br0"));
+        change(config);
+    });
+    apelora_incus::Instance { name: name.into(), ..bridged }
+}
+
+fn add_gpu(config: &mut InstanceConfig) {
+    config.devices.push(Device { kind: "gpu".into(), ..Device::default() });
+}
+
+/// Describes each tie by its profile, its instances and those that must stay.
+fn ties(catalog: &Catalog, instances: &[apelora_incus::Instance]) -> Vec<String> {
+    let describe = |tie: apelora_fencing::layout::NicTie| {
+        let (project, profile) = tie.profile.unwrap_or_default();
+        let names: Vec<_> = tie.instances.into_iter().map(|(_, name)| name).collect();
+        format!("{project}/{profile}: {} [{}]", names.join(" "), tie.must_stay.join(" "))
+    };
+    catalog.nic_ties(instances, &[]).into_iter().map(describe).collect()
+}
+
+#[test]
+fn a_nic_is_a_tie_until_the_owner_has_chosen_and_only_if_nothing_else_is() {
+    let instances = [
+        on_bridge("web", |_| {}),
+        on_bridge("macvlan", |it| it.devices[1].nic_type = Some("macvlan".into())),
+        on_bridge("managed", |it| it.devices[1] = nic("incusbr0")),
+        on_bridge("moves", |it| it.evacuate = Some("migrate".into())),
+        on_bridge("stays", |it| it.evacuate = Some("stop".into())),
+        on_bridge("local", |it| it.devices[0] = disk("local", None, "/")),
+        on_bridge("auto", |it| it.evacuate = Some("auto".into())),
+        on_bridge("own", |it| it.devices[1].is_own = true),
+    ];
+    assert_eq!(ties(&catalog(), &instances), ["/: auto own []", "team/default: macvlan web []"]);
+}
+
+#[test]
+fn a_profile_is_advised_with_all_that_it_would_move_wrongly() {
+    let instances = [
+        on_bridge("web", |_| {}),
+        on_bridge("db", |it| it.profiles.push("lan".into())),
+        on_bridge("card", |it| it.devices[1].nic_type = Some("physical".into())),
+        on_bridge("unchecked", |it| it.devices[1] = nic("br7")),
+        apelora_incus::Instance { project: "default".into(), ..on_bridge("gpu", add_gpu) },
+    ];
+    assert_eq!(
+        ties(&catalog(), &instances),
+        ["team/default: web [team/card team/unchecked]", "team/lan: db []"]
+    );
+    let sharing = Catalog { default_profile_projects: ["team".to_owned()].into(), ..catalog() };
+    assert_eq!(ties(&sharing, &instances)[0], "default/default: web [team/card team/unchecked gpu]");
 }

@@ -1,5 +1,7 @@
 //! Tests which networks and volumes the worker asks for, and what a slow one costs.
 
+use apelora_fencing::OpenEnum;
+use apelora_fencing::layout::Service;
 use apelora_lab::incus::{InstancePlan, PoolPlan, RequestFault};
 
 use super::harness::RecoveryHarness;
@@ -95,4 +97,36 @@ async fn only_block_volumes_with_several_users_are_read() {
     wait_secs(300).await;
     let expected = "/1.0/storage-pools/drbd/volumes/custom/setup.iso?project=default";
     assert_eq!(paths(&lab, "/1.0/storage-pools/drbd"), [expected]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_member_is_asked_for_a_parent_and_asked_again_soon_only_if_it_lacks_it() {
+    let lab = RecoveryHarness::new(&[bridged("host", "br0"), bridged("missing", "br9")]).await;
+    let _worker = lab.start_settled_worker().await;
+    wait_secs(300).await;
+    let ties = lab.harness.status().layout.nic_ties;
+    let [tie] = &ties[..] else { panic!("{ties:?}") };
+    assert_eq!((tie.missing.len(), tie.missing["br9"].len(), tie.unchecked.len()), (1, 5, 0));
+    let asked = |path| paths(&lab, "/1.0/networks").iter().filter(|it| it.ends_with(path)).count();
+    assert_eq!(asked("br0?target=s2"), 1);
+    assert!((3..=6).contains(&asked("br9?target=s2")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_is_sole_only_if_all_its_addresses_are_those_of_one_member() {
+    let (ovn, linstor) = ("network.ovn.northbound_connection", "storage.linstor.controller_connection");
+    for (key, value, sole) in [
+        (ovn, "ssl:s2:6641", Some(Service::OvnDatabase)),
+        (linstor, "http://s2:3370,https://s2:3371", Some(Service::LinstorController)),
+        (ovn, "ssl:s2:6641,ssl:s3:6641,ssl:s4:6641", None),
+        (ovn, "unix:/run/ovn/ovnnb_db.sock", None),
+        (linstor, "http://s2:3370,http://192.0.2.9:3370", None),
+        (linstor, "http://192.0.2.9:3370", None),
+    ] {
+        let settings = vec![(key.to_owned(), value.to_owned())];
+        let lab = RecoveryHarness::with_plan(&[container("web")], |plan| plan.settings = settings).await;
+        let _worker = lab.start_settled_worker().await;
+        let expected = Vec::from_iter(sole.map(|service| (OpenEnum::Known(service), "s2".into())));
+        assert_eq!(lab.harness.status().layout.sole_services, expected, "{value}");
+    }
 }

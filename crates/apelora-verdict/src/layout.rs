@@ -1,0 +1,117 @@
+//! Says which restarts the cluster's own settings prevent, and how to change those.
+
+use apelora_api::{Finding, FindingCode as Code};
+use apelora_fencing::foreign_text::{quotable, shell_quote};
+use apelora_fencing::layout::{Layout, NicTie};
+use apelora_fencing::restart_plan::StayReason;
+use apelora_fencing::{MemberName, Product};
+
+use crate::facts::{CurrentPass, Facts};
+use crate::findings::finding;
+use crate::instances::Placed;
+use crate::protection::Cause;
+use crate::text::Names;
+
+/// Whether `tie` keeps an instance that should run on its member.
+fn holds(tie: &NicTie, instance: &Placed<'_>) -> bool {
+    instance.stay_reason() == Some(StayReason::LocalDevice)
+        && tie.instances.contains(&(instance.status.project.clone(), instance.status.name.clone()))
+}
+
+/// Returns the tie of an instance that only unmanaged NICs keep on its member.
+pub(crate) fn tie_of<'a>(layout: &'a Layout, instance: &Placed<'_>) -> Option<&'a NicTie> {
+    layout.nic_ties.iter().find(|tie| holds(tie, instance))
+}
+
+/// Why the layout leaves the running `member` unprotected.
+pub(crate) fn causes(
+    facts: &Facts<'_>,
+    layout: &Layout,
+    member: &MemberName,
+    placed: &[Placed<'_>],
+) -> Vec<Cause> {
+    let has_failed = |name| facts.members().any(|it| it.name == name && !it.runs() && !it.is_evacuated());
+    let lost = layout.sole_services.iter().filter(|(_, holder)| holder == member || has_failed(holder));
+    let services = lost.map(|(service, holder)| {
+        service.known().map_or(Cause::OtherVersion, |service| Cause::SoleService(service, holder.clone()))
+    });
+    let tied = placed.iter().filter(|it| it.member == member && tie_of(layout, it).is_some());
+    let tied: Names = tied.map(Placed::label).collect();
+    services.chain((!tied.is_empty()).then_some(Cause::UnmanagedNic(tied))).collect()
+}
+
+/// Returns one finding for each change that would free instances of running members.
+pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, placed: &[Placed<'_>]) -> Vec<Finding> {
+    let describe = |tie: &NicTie| {
+        let runs = |name| facts.members().any(|server| server.name == name && server.runs());
+        let tied: Vec<_> = placed.iter().filter(|it| holds(tie, it) && runs(it.member)).collect();
+        let (advice, command) = advice(tie, tied.first()?, leading.product);
+        let names: Names = tied.iter().map(|it| it.label()).collect();
+        let members =
+            facts.members().map(|it| it.name).filter(|name| tied.iter().any(|it| it.member == *name));
+        let sentence = format!(
+            "{names} would not restart elsewhere, because {} does not manage {}. {} {advice}",
+            leading.product.name(),
+            nics(tie),
+            parents(tie),
+        );
+        let draft = finding(Code::UnmanagedNic, sentence).about(&members.collect());
+        Some(draft.needing_person().with_any_command(command).into())
+    };
+    leading.layout.nic_ties.iter().filter_map(describe).collect()
+}
+
+/// What the list of instances says about one that `tie` holds.
+pub(crate) fn instance_sentence(tie: &NicTie) -> String {
+    let which = if tie.nics.len() == 1 { format!(": {}", nics(tie)) } else { String::new() };
+    format!("An unmanaged NIC ties it to its server{which}. `apelora status` says how to let it move.")
+}
+
+/// Names the devices, as in "the NIC eth0 on br0".
+fn nics(tie: &NicTie) -> String {
+    let describe = |(name, parent): &(String, Option<String>)| {
+        quotable(&parent.as_ref().map_or(name.clone(), |parent| format!("{name} on {parent}")))
+    };
+    let nics: Names = tie.nics.iter().map(describe).collect();
+    format!("the {} {nics}", nics.pick("NIC", "NICs"))
+}
+
+/// Says whether the other servers could take the NICs.
+fn parents(tie: &NicTie) -> String {
+    let named =
+        |(parent, members): (&String, &Vec<MemberName>)| (quotable(parent), Names::from_iter(members));
+    match (tie.missing.first_key_value().map(named), tie.unchecked.first_key_value().map(named)) {
+        (Some((parent, members)), _) => format!("First add {parent} on {members}, where it is missing."),
+        (None, Some((parent, members))) => {
+            format!("First make sure that {parent} exists on {members}: Apelora could not check that.")
+        }
+        (None, None) => "Every server has the interfaces for that.".to_owned(),
+    }
+}
+
+/// Says where to set `cluster.evacuate`. The command is given only if it can be run as things are.
+fn advice(tie: &NicTie, first: &Placed<'_>, product: Product) -> (String, Option<String>) {
+    let set = |object: &str, project: &str, name: &str| {
+        let project =
+            if project == "default" { String::new() } else { format!(" --project {}", shell_quote(project)) };
+        format!("{} {object} set {} cluster.evacuate=migrate{project}", product.command(), shell_quote(name))
+    };
+    let on_instance = set("config", &first.status.project, &first.status.name);
+    let on_profile = tie.profile.as_ref().map(|(project, name)| set("profile", project, name));
+    let one_by_one = format!("Allow the move for each instance, as with `{on_instance}`.");
+    let (text, command) = match on_profile {
+        None => (one_by_one, on_instance),
+        Some(on_profile) if tie.must_stay.is_empty() && !tie.has_unread => {
+            (format!("Allow the move with `{on_profile}`."), on_profile)
+        }
+        Some(on_profile) => {
+            let others = match tie.must_stay.join(", ") {
+                names if names.is_empty() => "may also move instances that cannot be read now".to_owned(),
+                names => format!("would also move {names}, in spite of other local devices"),
+            };
+            (format!("{one_by_one} `{on_profile}` does it for all, but {others}."), on_instance)
+        }
+    };
+    let text = format!("{text} If an instance must stay, set its cluster.evacuate to stop.");
+    (text, (tie.missing.is_empty() && tie.unchecked.is_empty()).then_some(command))
+}

@@ -1,0 +1,93 @@
+//! The cluster's own settings: unmanaged NICs, and services on one member.
+
+use apelora_fencing::layout::{NicTie, Service};
+
+use super::*;
+
+const ON_PROFILE: &str = "incus profile set default cluster.evacuate=migrate";
+const ON_INSTANCE: &str = "incus config set web cluster.evacuate=migrate";
+
+/// The default profile's NIC ties `web` to s2, where `db` can move.
+fn tied(change: impl FnOnce(&mut NicTie)) -> Cluster {
+    let mut cluster = Cluster::new();
+    cluster.member("s2").status.instances = vec![instance("db", "s2"), staying("web", "s2", "local_device")];
+    let mut tie = NicTie {
+        instances: [("default".into(), "web".into())].into(),
+        profile: Some(("default".into(), "default".into())),
+        nics: [("eth0".into(), Some("br0".into()))].into(),
+        ..NicTie::default()
+    };
+    change(&mut tie);
+    cluster.layout.nic_ties.push(tie);
+    cluster
+}
+
+#[track_caller]
+fn assert_advice(cluster: &Cluster, words: &str, command: Option<&str>) {
+    assert_eq!(cluster.findings(), ["unmanaged_nic s2"]);
+    let finding = cluster.verdict().findings.remove(0);
+    assert!(finding.needs_person && finding.sentence.contains(words), "{}", finding.sentence);
+    assert_eq!(finding.command.as_deref(), command);
+}
+
+#[test]
+fn an_unmanaged_nic_is_a_risk_only_for_its_own_instance() {
+    let cluster = tied(|_| {});
+    assert_advice(
+        &cluster,
+        "web would not restart elsewhere, because Incus does not manage the NIC eth0 on br0.",
+        Some(ON_PROFILE),
+    );
+    assert_eq!((cluster.verdict().level(), cluster.verdict().protected), (Level::AtRisk, 3));
+    let listed = cluster.judge(None, instances).instances;
+    let named = |name| listed.iter().find(|it| it.name == name).unwrap();
+    assert!(
+        named("db").protected && !named("web").protected && named("web").sentence.contains("eth0 on br0")
+    );
+}
+
+#[test]
+fn the_nic_of_an_instance_that_its_owner_has_stopped_is_no_risk() {
+    let mut cluster = tied(|_| {});
+    cluster.member("s2").status.instances[1].activity = Some("stopped".into());
+    assert!(cluster.findings().is_empty());
+}
+
+#[test]
+fn no_command_is_offered_until_every_server_is_known_to_have_the_parent() {
+    let on_s4 = || [("br0".to_owned(), vec!["s4".into()])].into();
+    assert_advice(&tied(|tie| tie.missing = on_s4()), "First add br0 on s4", None);
+    assert_advice(&tied(|tie| tie.unchecked = on_s4()), "First make sure that br0 exists on s4", None);
+}
+
+#[test]
+fn the_offered_command_moves_nothing_that_must_stay() {
+    assert_advice(&tied(|tie| tie.must_stay = vec!["gpu".into()]), "would also move gpu", Some(ON_INSTANCE));
+    assert_advice(&tied(|tie| tie.has_unread = true), "cannot be read now", Some(ON_INSTANCE));
+    assert_advice(&tied(|tie| tie.profile = None), "for each instance", Some(ON_INSTANCE));
+}
+
+#[test]
+fn the_command_fits_the_product_and_the_project_and_quotes_names() {
+    let mut cluster = tied(|tie| tie.profile = Some(("shop".into(), "a;b".into())));
+    cluster.product = Product::Lxd;
+    assert_advice(
+        &cluster,
+        "LXD does not",
+        Some("lxc profile set 'a;b' cluster.evacuate=migrate --project shop"),
+    );
+}
+
+#[test]
+fn the_holder_of_a_sole_service_is_not_protected_and_while_it_is_down_nobody_is() {
+    for (service, code) in
+        [(Service::OvnDatabase, "only_ovn_database"), (Service::LinstorController, "only_linstor_controller")]
+    {
+        let mut cluster = Cluster::new();
+        cluster.layout.sole_services.push((OpenEnum::Known(service), "s2".into()));
+        assert_eq!(cluster.findings(), [format!("{code} s2")]);
+        assert_eq!((cluster.verdict().protected, cluster.verdict().needs_person), (3, true));
+        cluster.fail("s2", MemberState::ProvenOff, false);
+        assert!(cluster.findings().contains(&format!("{code} s1,s3,s4")));
+    }
+}
