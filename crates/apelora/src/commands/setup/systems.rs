@@ -5,8 +5,13 @@ use std::path::Path;
 use apelora_text::env_file;
 
 /// `ID` and `VERSION_ID` of each system, and whether setup has run there in a test.
-const KNOWN: [(&str, &str, bool); 4] =
-    [("debian", "12", true), ("debian", "13", true), ("ubuntu", "22.04", false), ("ubuntu", "24.04", false)];
+const KNOWN: [(&str, &str, bool); 5] = [
+    ("debian", "12", true),
+    ("debian", "13", true),
+    ("ubuntu", "22.04", false),
+    ("ubuntu", "24.04", false),
+    ("ubuntu", "26.04", false),
+];
 /// Maximum size of `os-release` in bytes.
 const FILE_MAX: u64 = 64 << 10;
 
@@ -22,7 +27,7 @@ pub(super) fn note(root: &Path) -> Option<String> {
         Some((.., true)) => return None,
         Some(_) => "The package is made for it, but setup was tested only on Debian 12 and 13.",
         None => {
-            "Setup knows Debian 12 and 13, and Ubuntu 22.04 and 24.04. Elsewhere, it may fail to install or configure \
+            "Setup knows Debian 12 and 13, and Ubuntu 22.04, 24.04 and 26.04. Elsewhere, it may fail to install or configure \
             MariaDB; --database-url names a database of your own."
         }
     };
@@ -48,8 +53,13 @@ mod tests {
             ubuntu.starts_with("This host runs Ubuntu 22.04.5 LTS. The package is made for it"),
             "{ubuntu}"
         );
-        for other in ["ID=debian\n", "ID=ubuntu\nVERSION_ID=26.04\n", ""] {
-            assert!(note_for(other).unwrap().contains("knows Debian 12 and 13, and Ubuntu 22.04 and 24.04"));
+        assert!(note_for("ID=ubuntu\nVERSION_ID=26.04\n").unwrap().contains("made for it"));
+        for other in ["ID=debian\n", "ID=ubuntu\nVERSION_ID=25.10\n", ""] {
+            assert!(
+                note_for(other)
+                    .unwrap()
+                    .contains("knows Debian 12 and 13, and Ubuntu 22.04, 24.04 and 26.04")
+            );
         }
     }
 }
