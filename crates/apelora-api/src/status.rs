@@ -86,6 +86,10 @@ pub struct Status {
 pub struct Brief {
     /// One or two short sentences.
     pub title: String,
+    /// A sentence that counts the running instances that a failure of their server would restart. Absent if all would, and
+    /// while a server has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outlook: Option<String>,
     /// The instances that are being restarted on other members. They are in `down` too.
     pub restarting: Vec<String>,
     /// The instances of members that are off which run on other members.

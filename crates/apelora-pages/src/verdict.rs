@@ -30,7 +30,8 @@ pub(crate) fn headline(status: &Status) -> Headline {
         (Tone::Fine, "Running again", restarted),
     ];
     let groups: Vec<_> = groups.into_iter().filter(|(_, _, group)| !group.is_empty()).collect();
-    Headline::new(tone(status), status.title()).with_rest(html! {
+    let headline = Headline::new(tone(status), status.title());
+    status.brief.outlook.iter().fold(headline, Headline::with_detail).with_rest(html! {
         @if !groups.is_empty() {
             dl #affected.facts { @for (tone, label, group) in groups { dt { (badge(tone, label)) } dd { (names(group)) } } }
         }

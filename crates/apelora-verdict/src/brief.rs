@@ -13,7 +13,12 @@ use crate::text::Names;
 const NAMED_MAX: usize = 2;
 
 /// Composes the brief form of `status`, whose findings and servers are complete.
-pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status) -> Brief {
+pub(crate) fn compose(
+    facts: &Facts<'_>,
+    placed: &[Placed<'_>],
+    status: &Status,
+    outlook: Option<String>,
+) -> Brief {
     let failed = failed_servers(facts, status);
     let outcome = Outcome::of(facts, &failed, placed);
     let down = match (status.down.len(), outcome.left_on.is_empty()) {
@@ -39,6 +44,7 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
     };
     Brief {
         title: sentences.into_iter().flatten().collect::<Vec<_>>().join(" "),
+        outlook: outlook.filter(|_| failed.is_empty() && status.level() != Level::Unknown),
         restarting: outcome.restarting.0,
         restarted: outcome.restarted.0,
         left_stopped: outcome.left_stopped.0,

@@ -12,12 +12,18 @@ use apelora_fencing::{ProofKind, ReasonCode};
 
 use crate::facts::{Facts, Server};
 use crate::instances::{Placed, has_activity, is_restarting, label, step};
+use crate::protection::Causes;
 use crate::text::{Names, group};
 
 pub(crate) const CANNOT_TELL: &str = "This host cannot tell whether the servers are protected.";
 
 /// Composes the headline of `status`, which is complete otherwise.
-pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status) -> String {
+pub(crate) fn compose(
+    facts: &Facts<'_>,
+    placed: &[Placed<'_>],
+    status: &Status,
+    outlook: Option<String>,
+) -> String {
     let has_code = |code: Code| status.findings.iter().any(|finding| finding.code == code);
     let is_planned = |server: &Server<'_>| is_planned(status, server);
     let failed = failed_servers(facts, status);
@@ -53,6 +59,7 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
         (true, _) if status.level() == Level::Unknown => sentences.push(CANNOT_TELL.to_owned()),
         _ => {
             sentences.push(count_protected(status));
+            sentences.extend(outlook);
             let names: Names = status.servers.iter().filter(|it| needs_bmc(it)).map(|it| &it.name).collect();
             let depend = names.pick("depends on its BMC", "depend on their BMCs");
             sentences.extend((!names.is_empty()).then(|| format!("{names} {depend}.")));
@@ -117,6 +124,17 @@ pub(crate) fn count_protected(status: &Status) -> String {
         (1, total) => format!("1 of {total} servers is protected."),
         (protected, total) => format!("{protected} of {total} servers are protected."),
     }
+}
+
+/// Counts the running instances that would restart if their server failed, unless all would.
+pub(crate) fn count_restarts(causes: &Causes<'_>, placed: &[Placed<'_>]) -> Option<String> {
+    let running = || placed.iter().filter(|it| has_activity(it.status, Activity::Running));
+    let restarts = |it: &&Placed<'_>| {
+        it.status.plan == PlanKind::Restart && causes.get(it.member).is_some_and(|server| server.covers(it))
+    };
+    let (count, all) = (running().filter(restarts).count(), running().count());
+    let instances = if all == 1 { "instance" } else { "instances" };
+    (count < all).then(|| format!("{count} of {all} running {instances} would restart after a failure."))
 }
 
 pub(crate) fn is_planned(status: &Status, server: &Server<'_>) -> bool {

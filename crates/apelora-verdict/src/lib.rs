@@ -90,9 +90,13 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
         holds: None,
         product: facts.product(),
     };
+    let outlook = causes.and_then(|causes| headline::count_restarts(&causes, &placed));
     (status.headline, status.brief) = match headline {
         Some(headline) => (headline.clone(), headline.into()),
-        None => (headline::compose(facts, &placed, &status), brief::compose(facts, &placed, &status)),
+        None => (
+            headline::compose(facts, &placed, &status, outlook.clone()),
+            brief::compose(facts, &placed, &status, outlook),
+        ),
     };
     if let Some(danger) = double_runs::headline(facts) {
         status.brief.title.clone_from(&danger);

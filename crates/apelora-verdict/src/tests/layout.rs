@@ -91,3 +91,26 @@ fn the_holder_of_a_sole_service_is_not_protected_and_while_it_is_down_nobody_is(
         assert!(cluster.findings().contains(&format!("{code} s1,s3,s4")));
     }
 }
+
+#[test]
+fn the_headline_counts_only_the_running_instances_that_would_come_back() {
+    let mut cluster = Cluster::new();
+    cluster.members.iter_mut().for_each(|member| member.status.instances.clear());
+    let stopped =
+        InstanceStatus { activity: Some("stopped".into()), ..staying("old", "s2", "local_storage") };
+    cluster.member("s2").status.instances = vec![instance("db", "s2"), stopped];
+    cluster.assert(0, false, "4 of 4 servers are protected. Nothing is needed from you.");
+
+    let left = InstanceStatus { plan: "move".into(), is_left_stopped: true, ..instance("batch", "s3") };
+    cluster.member("s3").status.instances = vec![left, staying("cache", "s3", "local_storage")];
+    let outlook = "1 of 3 running instances would restart after a failure.";
+    cluster.assert(0, false, &format!("4 of 4 servers are protected. {outlook} Nothing is needed from you."));
+    assert_eq!(cluster.verdict().brief.outlook.unwrap(), outlook);
+
+    cluster.refuse(&["s2"], "not_mapped");
+    cluster.assert(
+        1,
+        true,
+        "3 of 4 servers are protected. 0 of 3 running instances would restart after a failure.",
+    );
+}
