@@ -14,6 +14,7 @@ from databases import Postgres, Sqlite
 from harness import ROOT, Work, apelora, equal, report
 from incus_cluster import FENCE_AFTER, LXD, OFFLINE_THRESHOLD, VERSIONS, Cluster, clean_up, end_at, ran_once
 from incus_lab import Site
+from incus_layout import unmanaged_nic
 from incus_lxd import no_uptimes
 from incus_placement import ephemeral_and_backup, manual_member, placement_rules, recent_changes
 from incus_scenarios import (ORDER, booting, cut, evacuated, exchanged, false_off, false_offline, frozen, gap,
@@ -50,6 +51,7 @@ SCENARIOS = {  # the longest first
     'kill-worker-postgresql': killed_worker(Postgres, ORDER),
     'kill-sender': killed_sender,
     'kill-worker': killed_worker(Sqlite, ('moving', 'starting')),
+    'unmanaged-nic': unmanaged_nic,
     'placement-rules': placement_rules,
     'crash-in-move-back': crash_in_move_back,
     'failed-start': failed_start,
