@@ -36,6 +36,7 @@ impl Recovery {
         for key in unfinished.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             let is_current = self.observe_instance(cx, &key);
             self.begin_delay(&key);
+            let missing_group = self.missing_group(&key).cloned();
             let is_lost = self.clearance((cx.now, cx.supervisor), &self.restarts[&key]) == Clearance::Lost;
             let Some(restart) = self.restarts.get_mut(&key).filter(|restart| !restart.row.step.is_final())
             else {
@@ -47,6 +48,9 @@ impl Recovery {
             if is_lost && !may_run && (is_current || restart.row.moved || restart.row.tried.is_empty()) {
                 let seen_at = sighting.map(|sighting| sighting.requested_at);
                 restart.end_without_proof(cx.now, seen_at.unwrap_or_default());
+                if let Some(group) = missing_group.filter(|_| restart.row.moved) {
+                    restart.row.detail += &format!("; see that its volatile.cluster.group is still {group}");
+                }
             }
         }
     }
@@ -362,7 +366,7 @@ fn objection(
         }
         // An earlier target has no proof, so it must say itself that the instance is stopped.
         Next::Move(_) => is_stopped && cx.supervisor.member(member).is_up(),
-        Next::Start => is_stopped,
+        Next::WriteGroup(_) | Next::Start => is_stopped,
         Next::AwaitTurn if !restart.row.start => {
             let (problem, _) = sighting.problem.as_ref()?;
             return Some(format!("it is unknown whether it ran before the failure ({problem})"));
