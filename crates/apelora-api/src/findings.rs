@@ -125,7 +125,8 @@ findings! {
         "Only a NIC that Incus does not manage keeps an instance from restarting elsewhere.",
         "Set its cluster.evacuate to migrate if every server has the NIC's parent, or else to stop.";
     OnlyOvnDatabase, AtRisk, Never, SERVICES, "One server holds the only OVN database.",
-        "Replicate it on three hosts, and name them all in network.ovn.northbound_connection.";
+        "Replicate it on three hosts, and name them all in network.ovn.northbound_connection. If no network uses \
+         OVN, unset that.";
     OnlyLinstorController, AtRisk, Never, SERVICES, "One server holds the only LINSTOR controller.",
         "Move it out of the cluster or let it fail over, and put its new address into \
          storage.linstor.controller_connection.";

@@ -481,6 +481,10 @@ impl Cause {
             Self::OnlyWorker => {
                 person(&format!("A failure of {member} would end the leading worker too. {usual}"), None)
             }
+            // The holder's own finding calls a person if its absence is not planned.
+            Self::SoleService(_, holder) if holder.as_str() != member => {
+                Remedy::None(format!("Until {holder} is back, no such start works."))
+            }
             Self::Database | Self::SoleService(..) => person(usual, None),
             Self::SuccessorLacksBmc(worker) => Remedy::Person(
                 format!("Give {worker} the same BMC map and passwords as the leading worker. {usual}"),

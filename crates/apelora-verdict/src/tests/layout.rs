@@ -87,8 +87,17 @@ fn the_holder_of_a_sole_service_is_not_protected_and_while_it_is_down_nobody_is(
         cluster.layout.sole_services.push((OpenEnum::Known(service), "s2".into()));
         assert_eq!(cluster.findings(), [format!("{code} s2")]);
         assert_eq!((cluster.verdict().protected, cluster.verdict().needs_person), (3, true));
-        cluster.fail("s2", MemberState::ProvenOff, false);
-        assert!(cluster.findings().contains(&format!("{code} s1,s3,s4")));
+        for (listed, state, is_lost) in [
+            ("Offline", MemberState::ProvenOff, true),
+            ("Evacuated", MemberState::Silent, true),
+            ("Evacuated", MemberState::Evacuated, false),
+        ] {
+            let holder = cluster.member("s2");
+            (holder.listed, holder.status.condition) = (Some(listed), condition(state, false));
+            let found = cluster.verdict().findings.into_iter().find(|it| it.code == code);
+            let found = found.map(|it| (it.members.join(","), it.sentence.contains("Until s2 is back")));
+            assert_eq!(found, is_lost.then(|| ("s1,s3,s4".to_owned(), true)), "{state:?}");
+        }
     }
 }
 

@@ -13,6 +13,7 @@ use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::restart_plan::{Evacuate, GroupRule, Instance, PlacementGroup};
 use apelora_incus::{InstanceConfig, InstanceList, Pool};
 use apelora_leader::recovery::{InstanceState, ListedInstance, Listing};
+use futures_util::future::join_all;
 use tokio::time::Instant;
 
 pub(super) use self::reader::SharedCatalog;
@@ -38,7 +39,12 @@ impl IncusCluster {
             client.instances(deadline).await.map_err(|err| err.to_string())?;
         let attested = &self.config.shared_pools;
         let catalog = self.catalog.refresh(&client, &instances, attested).await;
-        self.catalog.check_parents(&client, catalog.nic_ties(&instances, attested), &self.member_names());
+        let checks =
+            self.catalog.check_parents(&client, catalog.nic_ties(&instances, attested), &self.member_names());
+        // During a failure, no list waits for what only the verdict needs.
+        if instances.iter().all(|instance| instance.config.is_some()) {
+            join_all(checks).await;
+        }
         let describe = |instance| catalog.describe(instance, attested);
         Ok(Listing { instances: instances.iter().map(describe).collect(), unnamed })
     }

@@ -95,8 +95,13 @@ impl SharedCatalog {
         self.current()
     }
 
-    /// Remembers `ties`, and asks the members for their parents. Nothing waits for the answers.
-    pub(super) fn check_parents(&self, client: &Client, ties: Vec<NicTie>, members: &[MemberName]) {
+    /// Remembers `ties`, and asks the members for their parents. Returns the futures that wait for first answers.
+    pub(super) fn check_parents(
+        &self,
+        client: &Client,
+        ties: Vec<NicTie>,
+        members: &[MemberName],
+    ) -> Vec<BoxFuture<'static, ()>> {
         let mut reads = lock(&self.0);
         let (found, others) = ties
             .iter()
@@ -109,6 +114,9 @@ impl SharedCatalog {
             });
         }
         reads.nic_ties = ties;
+        let unanswered =
+            reads.parents.reads.values().filter(|it| it.value().is_none() && it.problem().is_none());
+        unanswered.map(|read| read.wait(PATIENCE)).collect()
     }
 
     /// Returns the weak points that are known so far. `member_at` finds the member that a host is.
@@ -121,10 +129,14 @@ impl SharedCatalog {
         let mut nic_ties = reads.nic_ties.clone();
         for tie in &mut nic_ties {
             for key in parents_on(tie, members) {
+                // Incus hides a network from a restricted certificate with the same answer.
+                let is_visible = || {
+                    members.iter().any(|it| reads.parents.answer(&(key.0.clone(), it.clone())) == Some(true))
+                };
                 let list = match reads.parents.answer(&key) {
                     Some(true) => continue,
-                    Some(false) => &mut tie.missing,
-                    None => &mut tie.unchecked,
+                    Some(false) if is_visible() => &mut tie.missing,
+                    Some(false) | None => &mut tie.unchecked,
                 };
                 list.entry(key.0).or_default().push(key.1);
             }
@@ -302,6 +314,8 @@ impl PoolCatalog {
         }
         self.uses.extend(uses.into_iter().filter(|(_, pool)| pools.contains_key(pool)));
         self.pools.extend(pools);
+        let has_linstor = self.pools.values().flatten().any(|pool| pool.driver == "linstor");
+        self.services.retain(|(service, _)| has_linstor || *service != Service::LinstorController);
         self
     }
 }

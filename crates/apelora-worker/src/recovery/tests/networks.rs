@@ -106,7 +106,8 @@ async fn each_member_is_asked_for_a_parent_and_asked_again_soon_only_if_it_lacks
     wait_secs(300).await;
     let ties = lab.harness.status().layout.nic_ties;
     let [tie] = &ties[..] else { panic!("{ties:?}") };
-    assert_eq!((tie.missing.len(), tie.missing["br9"].len(), tie.unchecked.len()), (1, 5, 0));
+    // A parent that no member shows may be hidden.
+    assert_eq!((tie.unchecked.len(), tie.unchecked["br9"].len(), tie.missing.len()), (1, 5, 0));
     let asked = |path| paths(&lab, "/1.0/networks").iter().filter(|it| it.ends_with(path)).count();
     assert_eq!(asked("br0?target=s2"), 1);
     assert!((3..=6).contains(&asked("br9?target=s2")));
@@ -124,7 +125,11 @@ async fn a_service_is_sole_only_if_all_its_addresses_are_those_of_one_member() {
         (linstor, "http://192.0.2.9:3370", None),
     ] {
         let settings = vec![(key.to_owned(), value.to_owned())];
-        let lab = RecoveryHarness::with_plan(&[container("web")], |plan| plan.settings = settings).await;
+        let lab = RecoveryHarness::with_plan(&[container("web")], |plan| {
+            plan.settings = settings;
+            plan.pools.push(PoolPlan::new("drbd", "linstor"));
+        })
+        .await;
         let _worker = lab.start_settled_worker().await;
         let expected = Vec::from_iter(sole.map(|service| (OpenEnum::Known(service), "s2".into())));
         assert_eq!(lab.harness.status().layout.sole_services, expected, "{value}");
