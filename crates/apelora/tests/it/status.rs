@@ -44,14 +44,25 @@ fn only_the_servers_in_the_bmc_map_are_protected() {
         std::fs::write(&path, json!({"members": members}).to_string()).unwrap();
     };
     write(&[("s1", "s1")]);
-    let status =
-        await_status(&cluster, 1, &["1 of 4 servers is protected.\n", "s2, s3 and s4 are not protected"]);
+    let status = await_status(
+        &cluster,
+        1,
+        &[
+            "1 of 4 servers is protected. 0 of 1 running instance would restart after a failure.\n",
+            "s2, s3 and s4 are not protected",
+        ],
+    );
     assert!(
         status.contains("no: the BMC map does not name it") && status.contains("apelora bmc add"),
         "{status}"
     );
     let list = cluster.server.ok(&["member", "list"]).out;
-    assert!(list.starts_with("1 of 4 servers is protected.\n"), "{list}");
+    assert!(
+        list.starts_with(
+            "1 of 4 servers is protected. 0 of 1 running instance would restart after a failure.\n"
+        ),
+        "{list}"
+    );
     let metrics = request(cluster.server.url.trim_start_matches("http://"), "GET", "/metrics", "").1;
     for metric in ["verdict 1", "needs_person 1", "members 4", "members_protected 1", "instances_down 0"] {
         assert!(metrics.contains(&format!("\napelora_cluster_{metric}\n")), "{metric}: {metrics}");
@@ -60,11 +71,26 @@ fn only_the_servers_in_the_bmc_map_are_protected() {
     assert!(instances.contains("But s3 is not protected: the BMC map does not name it."), "{instances}");
 
     write(&[]);
-    await_status(&cluster, 1, &["0 of 4 servers are protected.\n"]);
+    await_status(
+        &cluster,
+        1,
+        &["0 of 4 servers are protected. 0 of 1 running instance would restart after a failure.\n"],
+    );
     write(&[("s1", "s1"), ("s2", "s2"), ("S3", "s3"), ("s4", "s4")]);
-    await_status(&cluster, 1, &["3 of 4 servers are protected.\n", "The cluster spells it s3."]);
+    await_status(
+        &cluster,
+        1,
+        &[
+            "3 of 4 servers are protected. 0 of 1 running instance would restart after a failure.\n",
+            "The cluster spells it s3.",
+        ],
+    );
     cluster.stop(worker);
-    await_status(&cluster, 1, &["0 of 4 servers are protected.\n"]);
+    await_status(
+        &cluster,
+        1,
+        &["0 of 4 servers are protected. 0 of 1 running instance would restart after a failure.\n"],
+    );
 }
 
 #[test]
@@ -87,7 +113,14 @@ fn a_server_is_not_protected_by_a_worker_or_a_database_that_fails_with_it() {
 fn a_dry_run_protects_nothing() {
     let cluster = Cluster::start();
     let worker = cluster.worker(&["--dry-run"]);
-    await_status(&cluster, 1, &["0 of 4 servers are protected.\n", "a worker runs with --dry-run"]);
+    await_status(
+        &cluster,
+        1,
+        &[
+            "0 of 4 servers are protected. 0 of 1 running instance would restart after a failure.\n",
+            "a worker runs with --dry-run",
+        ],
+    );
     cluster.stop(worker);
 }
 

@@ -12,7 +12,15 @@ fn a_running_worker_follows_enable_and_disable() {
     let file = cluster.server.dir.path().join("worker.toml");
     std::fs::write(&file, "dry_run = true\n").unwrap();
     let worker = cluster.worker(&["--config", file.to_str().unwrap()]);
-    await_status(&cluster, 1, &["0 of 4 servers are protected.\n", "in a dry run", "apelora enable"]);
+    await_status(
+        &cluster,
+        1,
+        &[
+            "0 of 4 servers are protected. 0 of 1 running instance would restart after a failure.\n",
+            "in a dry run",
+            "apelora enable",
+        ],
+    );
 
     let enabled = cluster.server.ok(&["enable"]).out;
     assert!(enabled.starts_with("Protection is enabled.\n\n") && !enabled.contains("dry run"), "{enabled}");
