@@ -468,9 +468,8 @@ mod tests {
 
     #[test]
     fn a_permit_ends() {
-        let request = PermitRequest::new(RecordId(uuid::Uuid::nil()), None, at(10));
         #[expect(clippy::disallowed_methods, reason = "what it becomes is what is tested")]
-        let permit = request.committed();
+        let permit = PermitRequest::new(RecordId(uuid::Uuid::nil()), None, at(10)).committed();
         assert!(permit.allows(at(9)) && !permit.allows(at(10)));
     }
 }

@@ -21,6 +21,6 @@ pub use position::Position;
 pub use read::{open_regular, read, read_bytes, read_file, read_line};
 
 /// Formats a count with its noun: "1 member", "2 members".
-pub fn pluralize<N: std::fmt::Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
+pub fn pluralize<N: std::fmt::Display + Copy + PartialEq + From<u8>>(count: N, noun: &str) -> String {
     format!("{count} {noun}{}", if count == N::from(1) { "" } else { "s" })
 }

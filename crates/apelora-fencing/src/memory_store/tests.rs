@@ -1,3 +1,5 @@
+#![expect(clippy::disallowed_methods, reason = "the tests stand in for the supervisor")]
+
 use super::*;
 use crate::bmc_map::{MapSha, Provider};
 use crate::proof::PermitRequest;

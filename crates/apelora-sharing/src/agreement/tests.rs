@@ -280,7 +280,7 @@ impl Site {
                 4..12 => stalled_until[task] = now + self.below(300),
                 12 if self.restore_backup() => tasks = (0..hosts + 2).map(begin).collect(),
                 _ if now >= stalled_until[task] && step(&mut tasks[task]).is_ready() => {
-                    tasks[task] = begin(task)
+                    tasks[task] = begin(task);
                 }
                 _ => {}
             }

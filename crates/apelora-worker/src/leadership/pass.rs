@@ -16,7 +16,6 @@ use super::lease_reading::{LeaseReading, read_lease};
 use super::member_reports::ReportRequest;
 use super::messages::{LoopMessage, LoopSender};
 use crate::bmc_map::LoadedMap;
-use crate::cluster_view::ClusterReading;
 
 /// Time limit for reading the storage leases.
 const LEASES_TIMEOUT: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ fn load_worker(
 ) -> Result<(WorkerOptions, Provenance), String> {
     let flags = flags.iter().map(|(k, v)| (find(k).unwrap(), (*v).to_owned())).collect();
     let environment = environment.iter().map(|(k, v)| (k.into(), v.into())).collect();
-    load(&Sources { file: None, environment, flags: flags }).map_err(|line| line.to_string())
+    load(&Sources { file: None, environment, flags }).map_err(|line| line.to_string())
 }
 
 fn load_error(flags: &[(&str, &str)]) -> String {

@@ -40,7 +40,7 @@ impl Agent {
             }
             Some(_) if known == problem => return,
             Some(problem) => {
-                warn!(target: LOG, version = number, problem, "the configuration cannot be installed")
+                warn!(target: LOG, version = number, problem, "the configuration cannot be installed");
             }
         }
         self.has_changed.notify_one();
