@@ -365,10 +365,14 @@ fn an_instance_without_room_is_a_risk_and_one_on_a_local_disk_is_a_note() {
     let stopped = InstanceStatus { activity: Some("stopped".into()), ..staying("old", "s3", "no_target") };
     cluster.member("s3").status.instances =
         vec![staying("cache", "s3", "local_storage"), instance("web", "s3"), stopped];
-    cluster.assert(0, false, "4 of 4 servers are protected. Nothing is needed from you.");
+    cluster.assert(0, false, "4 of 4 servers are protected. 1 of 2 running instances would restart after a failure. Nothing is needed from you.");
     assert_eq!(cluster.verdict().servers[2].immovable, ["cache"]);
     cluster.member("s3").status.instances.push(staying("db1", "s3", "no_room"));
-    cluster.assert(1, true, "3 of 4 servers are protected.");
+    cluster.assert(
+        1,
+        true,
+        "3 of 4 servers are protected. 1 of 3 running instances would restart after a failure.",
+    );
     assert_eq!(cluster.findings(), ["no_room s3", "immovable"]);
     assert_eq!(cluster.verdict().servers[2].cause.as_deref(), Some("no other server has room for db1"));
     let listed = cluster.judge(None, instances).instances;

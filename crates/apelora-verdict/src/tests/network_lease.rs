@@ -180,7 +180,7 @@ fn an_instance_past_the_valve_needs_a_bmc() {
             InstanceStatus { valve_gap: Some("storage".into()), ..instance(&format!("db-{name}"), name) };
         cluster.member(name).status.instances = vec![past, instance(&format!("web-{name}"), name)];
     }
-    cluster.assert(1, true, "3 of 4 servers are protected. s2 depends on its BMC.");
+    cluster.assert(1, true, "3 of 4 servers are protected. 3 of 4 running instances would restart after a failure. s2 depends on its BMC.");
     assert_eq!(cluster.findings(), ["bypasses_valve s3", "needs_bmc s2"]);
     assert_eq!(cluster.verdict().servers[1].past_valve, ["db-s2"]);
     let unprotected = |cluster: &Cluster| {
