@@ -14,8 +14,8 @@ NOTICED = 150
 
 
 def unmanaged_nic(site: Site) -> None:
-    """The default profile has a NIC on a host's bridge, as after `incus admin init`: the verdict is green only after its
-    advice was followed, and the containers then restart."""
+    """The default profile has a NIC on a host's bridge, as after `incus admin init`: the verdict is green only after
+    its advice was followed, and the containers then restart."""
     cluster = site.cluster
 
     def link(member, *words):
