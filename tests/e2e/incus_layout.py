@@ -49,11 +49,11 @@ def unmanaged_nic(site: Site) -> None:
         headline, command = advised("eth0 on br0. First add br0 on m2,")
         equal(headline, "2 of 3 servers are protected. 0 of 2 running instances would restart after a failure.")
         equal(command, None)
-        advised("would also move nic-dongle")
+        advised("other local devices: nic-dongle")
 
         equal(link("m2", "add", "br0", "up", "type", "bridge"), 0)
         incus("incus config set nic-dongle cluster.evacuate=stop")
-        _, command = advised("Every server has the interfaces for that. Allow the move with")
+        _, command = advised("Every server has br0. Allow the move with")
         equal(command, "incus profile set default cluster.evacuate=migrate")
         incus(command)
         green = "3 of 3 servers are protected. Nothing is needed from you."

@@ -281,7 +281,10 @@ impl StayReason {
     pub const fn sentence(self) -> &'static str {
         match self {
             Self::LocalStorage => "A volume is on a local pool; it starts again when its server returns.",
-            Self::LocalDevice => "A device ties it to its server; remove the device or wait for the server.",
+            Self::LocalDevice => {
+                "A device ties it to its server; if the other servers have the same, set its cluster.evacuate to \
+                 migrate before a failure."
+            }
             Self::Evacuate => {
                 "Its cluster.evacuate setting keeps it on its server; set it to migrate to allow a move."
             }

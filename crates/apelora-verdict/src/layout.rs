@@ -1,5 +1,7 @@
 //! Says which restarts the cluster's own settings prevent, and how to change those.
 
+use std::collections::BTreeSet;
+
 use apelora_api::{Finding, FindingCode as Code};
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::foreign_text::{quotable, shell_quote};
@@ -82,12 +84,14 @@ fn nics(tie: &NicTie) -> String {
 fn parents(tie: &NicTie) -> String {
     let named =
         |(parent, members): (&String, &Vec<MemberName>)| (quotable(parent), Names::from_iter(members));
+    let all: BTreeSet<_> = tie.nics.iter().filter_map(|(_, it)| it.as_deref().map(quotable)).collect();
     match (tie.missing.first_key_value().map(named), tie.unchecked.first_key_value().map(named)) {
         (Some((parent, members)), _) => format!("First add {parent} on {members}, where it is missing."),
         (None, Some((parent, members))) => {
             format!("First make sure that {parent} exists on {members}: Apelora could not check that.")
         }
-        (None, None) => "Every server has the interfaces for that.".to_owned(),
+        (None, None) if all.is_empty() => "That needs no interface of the host.".to_owned(),
+        (None, None) => format!("Every server has {}.", Names::from_iter(all)),
     }
 }
 
@@ -109,7 +113,7 @@ fn advice(tie: &NicTie, first: &Placed<'_>, product: Product) -> (String, Option
         Some(on_profile) => {
             let others = match tie.must_stay.join(", ") {
                 names if names.is_empty() => "may also move instances that cannot be read now".to_owned(),
-                names => format!("would also move {names}, in spite of other local devices"),
+                names => format!("would also move instances with other local devices: {names}"),
             };
             (format!("{one_by_one} `{on_profile}` does it for all, but {others}."), on_instance)
         }

@@ -312,10 +312,10 @@ impl Cause {
             Self::Unarmed { cause, .. } => return format!("it has no BMC, and {cause}"),
             Self::UnmanagedNic(instances) => return format!("an unmanaged NIC ties {instances} to it"),
             Self::SoleService(Service::OvnDatabase, holder) => {
-                return format!("starts need the only OVN database, which is on {holder}");
+                return format!("a start needs the only OVN database, which is on {holder}");
             }
             Self::SoleService(Service::LinstorController, holder) => {
-                return format!("starts need the only LINSTOR controller, which is on {holder}");
+                return format!("a start needs the only LINSTOR controller, which is on {holder}");
             }
             Self::BarPaused => "a bar or a power-off of it was tried a moment ago",
             Self::SuccessorLacksAgents(worker) => {

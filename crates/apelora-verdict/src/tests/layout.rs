@@ -35,7 +35,7 @@ fn an_unmanaged_nic_is_a_risk_only_for_its_own_instance() {
     let cluster = tied(|_| {});
     assert_advice(
         &cluster,
-        "web would not restart elsewhere, because Incus does not manage the NIC eth0 on br0.",
+        "web would not restart elsewhere, because Incus does not manage the NIC eth0 on br0. Every server has br0.",
         Some(ON_PROFILE),
     );
     assert_eq!((cluster.verdict().level(), cluster.verdict().protected), (Level::AtRisk, 3));
@@ -62,7 +62,11 @@ fn no_command_is_offered_until_every_server_is_known_to_have_the_parent() {
 
 #[test]
 fn the_offered_command_moves_nothing_that_must_stay() {
-    assert_advice(&tied(|tie| tie.must_stay = vec!["gpu".into()]), "would also move gpu", Some(ON_INSTANCE));
+    assert_advice(
+        &tied(|tie| tie.must_stay = vec!["gpu".into()]),
+        "other local devices: gpu",
+        Some(ON_INSTANCE),
+    );
     assert_advice(&tied(|tie| tie.has_unread = true), "cannot be read now", Some(ON_INSTANCE));
     assert_advice(&tied(|tie| tie.profile = None), "for each instance", Some(ON_INSTANCE));
 }
