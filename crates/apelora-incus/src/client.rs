@@ -233,10 +233,9 @@ impl Client {
         Ok(network.is_some_and(|network| network.is_managed_bridge()))
     }
 
-    /// Reads whether a network of `project` is a Linux bridge or a macvlan network.
+    /// Reads whether a network of `project` is a bridge, a macvlan or an OVN network.
     ///
-    /// Incus names a bridge's driver only if it manages the bridge, and only to a client that may edit it. Any other
-    /// bridge of Open vSwitch looks like a Linux bridge.
+    /// Open vSwitch uses the kernel only with its kernel datapath. Incus does not say that, so the caller must know it.
     ///
     /// # Errors
     /// The error is [`RefusalKind::NotFound`] if the answering member has no such network, or hides it.

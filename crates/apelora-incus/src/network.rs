@@ -3,7 +3,6 @@
 use serde::Deserialize;
 
 use crate::error::Problem;
-use crate::strict_json::JsonObject;
 
 /// A part of the error for an interface that Incus does not manage, and whose type it cannot find out.
 const UNKNOWN_TYPE: &str = "Failed to connect to OVS";
@@ -13,13 +12,6 @@ pub(crate) struct RawNetwork {
     #[serde(rename = "type")]
     kind: String,
     managed: bool,
-    config: Option<JsonObject<Settings>>,
-}
-
-#[derive(Deserialize)]
-struct Settings {
-    #[serde(rename = "bridge.driver")]
-    driver: Option<String>,
 }
 
 impl RawNetwork {
@@ -28,10 +20,9 @@ impl RawNetwork {
         self.managed && self.kind == "bridge"
     }
 
-    /// Whether it is a macvlan network, or a bridge that is not said to be one of Open vSwitch.
+    /// Whether it is a bridge, a macvlan or an OVN network.
     pub(crate) fn uses_kernel(&self) -> bool {
-        let driver = self.config.as_ref().and_then(|JsonObject(settings)| settings.driver.as_deref());
-        matches!((self.kind.as_str(), driver), ("macvlan", _) | ("bridge", None | Some("" | "native")))
+        matches!(self.kind.as_str(), "bridge" | "macvlan" | "ovn")
     }
 }
 

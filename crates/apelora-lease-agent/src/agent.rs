@@ -200,10 +200,16 @@ impl Edge<'_> {
     }
 
     fn set_hindrance(&mut self, agent: &mut Agent) {
-        let Stored { roster, seat, is_armed, .. } = agent.stored();
+        let Stored { roster, seat, is_armed, may_use_open_vswitch, .. } = agent.stored();
         let is_armed = *is_armed && self.paths.is_set(Flag::Probed(roster.generation));
         let is_stopping = self.stopping_since.is_some();
-        let subject = seat.map(|seat| Subject { roster: roster.clone(), seat, is_armed, is_stopping });
+        let subject = seat.map(|seat| Subject {
+            roster: roster.clone(),
+            seat,
+            is_armed,
+            is_stopping,
+            may_use_open_vswitch: *may_use_open_vswitch,
+        });
         let (unbound, found) = (self.bind(roster, *seat).err(), self.conditions.hindrance(subject));
         let hindrance = unbound.or_else(|| self.unlocked.clone()).or(found);
         agent.set_hindrance(hindrance.as_deref());

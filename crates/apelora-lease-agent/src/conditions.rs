@@ -5,11 +5,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use apelora_lease::change::OPEN_VSWITCH_IS_NEW;
 use apelora_lease::{Roster, Seat, Time};
 
 use crate::control::{self, Request};
 use crate::netlink::Link;
 use crate::nft::{self, Nft};
+use crate::open_vswitch::{self, Switch};
 use crate::paths::{Flag, Paths};
 use crate::process::{self, Daemon, systemctl};
 use crate::ways::Layout;
@@ -31,20 +33,26 @@ pub struct Subject {
     /// Whether it has armed in this boot, and so has passed all checks once.
     pub is_armed: bool,
     pub is_stopping: bool,
+    pub may_use_open_vswitch: bool,
 }
 
 impl Subject {
-    /// Turns a failed lookup of `what` into a hindrance. A timeout releases no armed member, and gives `None`.
+    /// Turns a failed lookup of `what` into a hindrance.
     fn read<T>(&self, what: &str, read: io::Result<T>) -> Result<Option<T>> {
+        self.unless_late(read).map_err(|error| {
+            format!("its {what} cannot be listed ({error}); see `journalctl -u apelora-lease`")
+        })
+    }
+
+    /// A timeout releases no armed member, and gives `None`.
+    fn unless_late<T>(&self, read: io::Result<T>) -> io::Result<Option<T>> {
         use io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
         match read {
             Ok(found) => Ok(Some(found)),
             Err(error) if self.is_armed && matches!(error.kind(), Interrupted | TimedOut | WouldBlock) => {
                 Ok(None)
             }
-            Err(error) => {
-                Err(format!("its {what} cannot be listed ({error}); see `journalctl -u apelora-lease`"))
-            }
+            Err(error) => Err(error),
         }
     }
 }
@@ -62,7 +70,14 @@ pub struct Conditions(Arc<Mutex<Shared>>);
 impl Conditions {
     pub fn start(paths: &Paths, has_systemd: bool) -> Result<Self> {
         let conditions = Self::default();
-        let checker = Checker { paths: paths.clone(), has_systemd, slow: None, probed: None, silent: 0 };
+        let checker = Checker {
+            paths: paths.clone(),
+            has_systemd,
+            slow: None,
+            probed: None,
+            silent: 0,
+            switch: Switch::default(),
+        };
         let shared = conditions.clone();
         process::start_thread(move || checker.run(&shared)).map(|()| conditions)
     }
@@ -92,6 +107,8 @@ struct Checker {
     /// The latest failed probe: when it may be repeated, its roster's generation, and why it failed.
     probed: Option<(Time, u64, String)>,
     silent: u32,
+    /// The latest answer of Open vSwitch.
+    switch: Switch,
 }
 
 impl Checker {
@@ -124,7 +141,10 @@ impl Checker {
         if let Some(hindrance) = devices::untested(&layout.links) {
             return Err(hindrance);
         }
-        let sound = layout.sound_ways(&subject.roster, subject.seat, subject.is_armed)?;
+        if open_vswitch::is_in_use(&layout.links) {
+            self.check_open_vswitch(subject)?;
+        }
+        let sound = layout.sound_ways(&self.switch, &subject.roster, subject.seat, subject.is_armed)?;
         check_tc(subject, &layout.links)?;
         let (until, outcome) = self.slow.take().filter(|it| clock::now() < it.0).unwrap_or_else(|| {
             let outcome = self.check_gate(subject).and_then(|()| check_flowtables(subject));
@@ -133,6 +153,21 @@ impl Checker {
         self.slow = Some((until, outcome.clone()));
         outcome?;
         self.check_probe(&sound, subject.seat)
+    }
+
+    fn check_open_vswitch(&mut self, subject: &Subject) -> Result<()> {
+        let read = subject.unless_late(Switch::read()).map_err(|error| {
+            let socket = open_vswitch::SOCKET;
+            format!("its Open vSwitch cannot be read ({error}); it must listen at {socket}, as root")
+        })?;
+        if let Some(switch) = read {
+            self.switch = switch;
+        }
+        match self.switch.untested() {
+            Some(hindrance) => Err(hindrance),
+            None if subject.may_use_open_vswitch => Ok(()),
+            None => Err(OPEN_VSWITCH_IS_NEW.to_owned()),
+        }
     }
 
     fn check_holder(&mut self, subject: &Subject) -> Result<()> {
@@ -236,7 +271,13 @@ mod tests {
         for (is_armed, error, hinders) in
             [(false, WouldBlock, true), (true, WouldBlock, false), (true, PermissionDenied, true)]
         {
-            let subject = Subject { roster: roster.clone(), seat: 0, is_armed, is_stopping: false };
+            let subject = Subject {
+                roster: roster.clone(),
+                seat: 0,
+                is_armed,
+                is_stopping: false,
+                may_use_open_vswitch: true,
+            };
             assert_eq!(
                 subject.read::<()>("devices", Err(error.into())).is_err(),
                 hinders,

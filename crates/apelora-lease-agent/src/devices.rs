@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use crate::Result;
 use crate::netlink::{self, Address, Link};
+use crate::{Result, open_vswitch};
 
 const ARPHRD_ETHER: u16 = 1;
 const ARPHRD_INFINIBAND: u16 = 32;
 const ARPHRD_LOOPBACK: u16 = 772;
 
 /// The kinds of devices that the valve was tested with. Hardware has no kind.
-const TESTED: [&str; 9] = ["", "veth", "tun", "bridge", "bond", "vlan", "macvlan", "macvtap", "vxlan"];
+const TESTED: [&str; 10] =
+    ["", "veth", "tun", "bridge", "bond", "vlan", "macvlan", "macvtap", "vxlan", open_vswitch::KIND];
 /// The same for the modes of a bond.
 const TESTED_BONDS: [&str; 2] = ["active-backup", "802.3ad"];
 
@@ -37,7 +38,7 @@ pub fn role(link: &Link) -> Role {
         "veth" if is_named_by_incus("veth") || has_random_name("veth", 7) => Role::Inward,
         "tun" if is_named_by_incus("tap") => Role::Inward,
         "macvlan" | "macvtap" if link.lower.is_some() && is_named_by_incus("mac") => Role::Inward,
-        "bridge" | "bond" => Role::Stacked,
+        "bridge" | "bond" | open_vswitch::KIND => Role::Stacked,
         "vlan" | "macvlan" | "macvtap" if link.lower.is_some() => Role::Stacked,
         _ => Role::Uplink,
     }
@@ -56,6 +57,7 @@ pub struct Network {
     pub macs: BTreeSet<[u8; 6]>,
     /// The addresses that the host still claims behind a closed valve.
     pub addresses: BTreeSet<IpAddr>,
+    pub has_open_vswitch: bool,
 }
 
 impl Network {
@@ -66,7 +68,7 @@ impl Network {
     }
 
     fn of(links: &[Link], addresses: &[Address], own: &[IpAddr]) -> Result<Self> {
-        let mut network = Self::default();
+        let mut network = Self { has_open_vswitch: open_vswitch::is_in_use(links), ..Self::default() };
         for link in links.iter().filter(|link| role(link) != Role::Inward) {
             network.macs.extend(link.mac);
             let is_claimed = |it: &&Address| {
@@ -111,13 +113,10 @@ pub fn untested(links: &[Link]) -> Option<String> {
         let master = find(link.master);
         let is_bridged = is(master, "bridge") || is(master.and_then(|bond| find(bond.master)), "bridge");
         let what = match link.kind.as_str() {
-            // These are down while it forwards.
-            kind if kind == "openvswitch" || link.name == "ovs-netdev" => {
-                "belongs to Open vSwitch".to_owned()
-            }
             _ if !link.is_up || role(link) == Role::Inward => return None,
             _ if link.medium == ARPHRD_INFINIBAND => "is InfiniBand".to_owned(),
             "" if link.medium != ARPHRD_ETHER => "is not Ethernet".to_owned(),
+            "geneve" if is(master, open_vswitch::KIND) && !link.has_xdp => return None,
             kind if !TESTED.contains(&kind) => format!("is of the type {kind}"),
             "bond" if !TESTED_BONDS.contains(&link.bond_mode) => {
                 format!("is a bond in the mode {}", link.bond_mode)
@@ -181,9 +180,12 @@ pub mod tests {
             link(10, "from-outside", "macvlan"),
             link(11, "novel0", "novel"),
             link(12, "veth0a1b2c3", "veth"),
+            link(13, "br-int", "openvswitch"),
+            // Its source ports are random, so some of its packets would look like the agent's.
+            link(14, "genev_sys_6081", "geneve"),
         ];
         let uplinks = Network::of(&links, &[], &[]).unwrap().uplinks;
-        assert_eq!(uplinks.iter().map(|it| it.0).collect::<Vec<_>>(), [2, 3, 5, 7, 10, 11]);
+        assert_eq!(uplinks.iter().map(|it| it.0).collect::<Vec<_>>(), [2, 3, 5, 7, 10, 11, 14]);
     }
 
     #[test]
@@ -234,12 +236,16 @@ pub mod tests {
             Link { lower: Some(5), ..link(6, "bond1.7", "vlan") },
             Link { bond_mode: "active-backup", ..link(5, "bond1", "bond") },
             Link { is_up: false, ..link(7, "sit0", "sit") },
+            Link { is_up: false, ..link(8, "ovs-system", "openvswitch") },
+            Link { master: Some(8), ..link(9, "genev_sys_6081", "geneve") },
+            link(10, "lan", "openvswitch"),
         ];
         let with = |link| untested(&[&around[..], &[link]].concat());
         assert_eq!((with(port(4)), with(switch_port(5))), (None, None));
+        // Many ordinary cards name a switch. Open vSwitch programs it only with `hw-offload`.
+        assert_eq!(with(switch_port(8)), None);
         for (link, words) in [
-            (Link { is_up: false, ..link(2, "ovs-system", "openvswitch") }, "Open vSwitch"),
-            (Link { is_up: false, ..link(2, "ovs-netdev", "tun") }, "Open vSwitch"),
+            (link(2, "overlay", "geneve"), "of the type geneve"),
             (switch_port(3), "switchdev"),
             (switch_port(4), "switchdev"),
             (Link { medium: ARPHRD_INFINIBAND, ..link(1, "ib0", "ipoib") }, "InfiniBand"),

@@ -17,6 +17,7 @@ mod host;
 mod netlink;
 mod nft;
 mod notice;
+mod open_vswitch;
 mod opening;
 mod paths;
 mod power;

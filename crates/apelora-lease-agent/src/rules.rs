@@ -206,6 +206,10 @@ impl Rules {
         let mark = self.mark;
         let own_v4 = set(self.network.addresses.iter().filter(|address| address.is_ipv4()));
         let macs = set(self.network.macs.iter().map(|mac| mac.map(|byte| format!("{byte:02x}")).join(":")));
+        // A frame loses its socket if Open vSwitch copies it, or looks at it in user space. It keeps its mark. What the valve
+        // needs in order to open again must pass all the same.
+        let (agent, loses_sockets) = (self.ports.agent, self.network.has_open_vswitch);
+        let has_socket = if loses_sockets { "" } else { HAS_SOCKET };
         // The last three pass no hook of `inet`. A frame that a bridge forwards is never of the type `host`.
         let passing = [
             Some(format!("meta mark {mark} {HAS_SOCKET}")),
@@ -213,13 +217,15 @@ impl Rules {
             Some(format!("meta mark {mark} ip6 nexthdr {{ 0, 58 }}")),
             set(&self.ports.open).map(|ports| format!("meta mark {mark} udp sport {ports}")),
             set(&self.ports.open).map(|ports| format!("meta mark {mark} udp dport {ports}")),
+            loses_sockets.then(|| format!("meta mark {mark} udp sport {agent}")),
+            loses_sockets.then(|| format!("meta mark {mark} udp dport {{ 67, 547, {agent} }}")),
             // LACP, and 802.1X, without which the switch would keep the port shut.
             Some("meta pkttype host meta protocol { 0x8809, 0x888e }".to_owned()),
             own_v4.map(|own| format!("meta pkttype host arp saddr ip {own}")),
             // DHCP from a raw socket: the ports 68 and 67 behind a header without options.
             macs.map(|own| {
                 format!(
-                    "meta pkttype host {HAS_SOCKET} ether saddr {own} ip protocol udp @nh,160,32 0x00440043"
+                    "meta pkttype host {has_socket} ether saddr {own} ip protocol udp @nh,160,32 0x00440043"
                 )
             }),
         ];

@@ -10,6 +10,7 @@ use apelora_lease::{Roster, Seat};
 
 use crate::devices::{self, Role};
 use crate::netlink::{self, Address, Link, Route};
+use crate::open_vswitch::{self, Switch};
 use crate::{Result, sockets};
 
 /// What the kernel says about the host's network.
@@ -45,13 +46,13 @@ impl Layout {
     /// Returns `roster` with only those addresses of the peers to which the way is sound. The error is a hindrance.
     ///
     /// A link that is down releases no member that `is_armed`.
-    pub fn sound_ways(&self, roster: &Roster, seat: Seat, is_armed: bool) -> Result<Roster> {
+    pub fn sound_ways(&self, switch: &Switch, roster: &Roster, seat: Seat, is_armed: bool) -> Result<Roster> {
         let mut sound = roster.clone();
         for (_, peer) in (0..).zip(&mut sound.members).filter(|(other, _)| *other != seat) {
             let (mut is_down, mut fault) = (false, None);
             peer.addresses.retain(|to| {
                 let Some(from) = source_for(sockets::addresses(roster, seat), *to) else { return false };
-                match self.way(from, *to, &peer.name) {
+                match self.way(switch, from, *to, &peer.name) {
                     Way::Sound => return true,
                     Way::Down => is_down = true,
                     Way::Unsound(why) => drop(fault.get_or_insert(why)),
@@ -67,7 +68,7 @@ impl Layout {
         Ok(sound)
     }
 
-    fn way(&self, from: IpAddr, to: IpAddr, peer: &str) -> Way {
+    fn way(&self, switch: &Switch, from: IpAddr, to: IpAddr, peer: &str) -> Way {
         let link = |index| self.links.iter().find(|link| link.index == index);
         let through = |what: &str| {
             Way::Unsound(format!(
@@ -87,8 +88,10 @@ impl Layout {
         }
         let route = self.routes.iter().find(|(other, _)| *other == to).map(|(_, route)| *route);
         let used = [Some(own), route.filter(|_| own.has_carrier).and_then(|route| link(route.device))];
-        if let Some(tunnel) = used.into_iter().flatten().find_map(|link| tunnel_under(link, &self.links)) {
-            return through(&format!("the tunnel {}", tunnel.name));
+        if let Some(part) =
+            used.into_iter().flatten().find_map(|link| weak_part(link, &self.links, switch, 0))
+        {
+            return through(&part);
         }
         if self.ipsec.iter().any(|(network, prefix)| is_in_network(to, *network, *prefix)) {
             return through("IPsec");
@@ -106,31 +109,42 @@ impl Layout {
 /// This host's lasting addresses that the lease could use; none if they cannot be read.
 pub fn usable_addresses() -> Vec<Address> {
     let (links, addresses) = (netlink::links().unwrap_or_default(), netlink::addresses().unwrap_or_default());
+    let switch = Switch::read().unwrap_or_default();
     let is_usable = |address: &&Address| {
         let is_local = matches!(address.ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
         links.iter().find(|link| link.index == address.device).is_some_and(|link| {
             devices::role(link) != Role::Inward
-                && tunnel_under(link, &links).is_none()
+                && weak_part(link, &links, &switch, 0).is_none()
                 && !(is_local || address.is_secondary || devices::may_float(address, link, &addresses, &[]))
         })
     };
     addresses.iter().filter(is_usable).copied().collect()
 }
 
-/// A device that `link` may send through, and that is no card, bond, bridge or VLAN.
-fn tunnel_under<'a>(link: &'a Link, links: &'a [Link]) -> Option<&'a Link> {
+/// Names something that `link` may send through, and that is no card, bond, bridge or VLAN.
+fn weak_part(link: &Link, links: &[Link], switch: &Switch, depth: usize) -> Option<String> {
     match (link.kind.as_str(), devices::role(link)) {
-        (_, Role::Stacked) => {
-            let is_below =
-                |other: &&Link| other.master == Some(link.index) || link.lower == Some(other.index);
+        // The kernel allows no loop of devices, but does not know the bridges of Open vSwitch.
+        _ if depth > links.len() => Some(format!("a loop at {}", link.name)),
+        (kind, Role::Stacked) => {
+            let ports = match (kind == open_vswitch::KIND).then(|| switch.devices_under(&link.name)) {
+                Some(Err(part)) => return Some(part),
+                Some(Ok(ports)) => ports,
+                None => Vec::new(),
+            };
+            let is_below = |other: &&Link| {
+                other.master == Some(link.index)
+                    || link.lower == Some(other.index)
+                    || ports.contains(&other.name.as_str())
+            };
             let below =
                 links.iter().filter(|other| other.index != link.index && other.is_up).filter(is_below);
             below
                 .filter(|other| devices::role(other) != Role::Inward)
-                .find_map(|other| tunnel_under(other, links))
+                .find_map(|other| weak_part(other, links, switch, depth + 1))
         }
         ("" | "veth" | "vlan" | "macvlan", _) => None,
-        _ => Some(link),
+        _ => Some(format!("the tunnel {}", link.name)),
     }
 }
 
@@ -140,6 +154,7 @@ mod tests {
 
     use super::*;
     use crate::devices::tests::link;
+    use crate::open_vswitch::tests::recorded;
     use crate::state::tests::roster;
 
     /// s1 has its address on the device 1, which also leads to the peers.
@@ -150,7 +165,7 @@ mod tests {
     }
 
     fn hindrance(layout: &Layout, is_armed: bool) -> String {
-        layout.sound_ways(&roster(Phase::On), 0, is_armed).err().unwrap_or_default()
+        layout.sound_ways(&recorded(), &roster(Phase::On), 0, is_armed).err().unwrap_or_default()
     }
 
     fn port(master: u32, port: Link) -> Link {
@@ -174,6 +189,15 @@ mod tests {
                 assert!(hindrance(&layout(&links), true).contains("reaches s2 through the tunnel mesh0"));
             }
         }
+    }
+
+    #[test]
+    fn the_way_leads_on_below_a_bridge_of_open_vswitch() {
+        let over = |card| hindrance(&layout(&[link(1, "lan", "openvswitch"), card]), true);
+        assert_eq!(over(link(2, "eth0", "")), "");
+        assert!(over(link(2, "eth0", "vxlan")).contains("through the tunnel eth0"));
+        assert!(over(Link { lower: Some(1), ..link(2, "eth0", "vlan") }).contains("through a loop"));
+        assert!(hindrance(&layout(&[link(1, "br-int", "openvswitch")]), true).contains("the geneve port"));
     }
 
     #[test]
@@ -208,7 +232,7 @@ mod tests {
             both.routes.push((member.addresses[1], Route { device: 2, has_gateway: false }));
         }
         assert_eq!(
-            both.sound_ways(&two, 0, false).unwrap().members[1].addresses,
+            both.sound_ways(&recorded(), &two, 0, false).unwrap().members[1].addresses,
             two.members[1].addresses[1..]
         );
     }

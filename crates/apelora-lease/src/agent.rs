@@ -60,6 +60,10 @@ pub struct Stored {
     /// Identifies the latest use of `open-valve` that `peers` take into account.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub opening: Option<u32>,
+    /// False if an older agent has taken this roster. That one armed no host with Open vSwitch, and an upgrade alone
+    /// must not give a host a valve.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_use_open_vswitch: bool,
 }
 
 /// The newest request that an agent has granted to a peer, and the peer's bar. At first, the promise is endless.
@@ -440,6 +444,7 @@ impl Stored {
             is_barred: false,
             peers: vec![Granted::default(); roster.members.len()],
             opening: None,
+            may_use_open_vswitch: true,
         }
     }
 }

@@ -12,6 +12,9 @@ const RELEASE_TIME: Duration = Duration::from_secs(40);
 /// How long their agents may take to start and to probe their valves.
 pub(crate) const TRIAL_TIME: Duration = Duration::from_secs(60);
 
+/// The hindrance that only a new roster ends. Commands of other versions compare this text.
+pub const OPEN_VSWITCH_IS_NEW: &str = "the lease did not cover its Open vSwitch when it was switched on; run `apelora network-lease enable` again";
+
 /// What a person asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wanted {
@@ -64,9 +67,11 @@ pub fn next(wanted: Wanted, facts: &Facts) -> Step {
         return if wanted == Wanted::Off { Step::Done } else { refusal.unwrap_or(Step::Replace) };
     };
     let is_wanted = wanted == Wanted::Same;
-    let has_lost_state =
-        round.members().filter_map(|(_, report)| report).any(|it| it.valve == Valve::NotEnrolled);
-    let stays = is_wanted && !has_lost_state && !facts.has_asked;
+    let needs_new_roster = round
+        .members()
+        .filter_map(|(_, report)| report)
+        .any(|it| it.valve == Valve::NotEnrolled || it.hindrance.as_deref() == Some(OPEN_VSWITCH_IS_NEW));
+    let stays = is_wanted && !needs_new_roster && !facts.has_asked;
     match roster.phase {
         // Nobody can arm in a generation that has never been on.
         Phase::Trial | Phase::Off if !is_wanted => Step::Replace,

@@ -84,13 +84,13 @@ async fn projects_say_which_groups_and_volumes_they_use() {
 }
 
 #[tokio::test]
-async fn only_a_linux_bridge_or_macvlan_is_known_to_use_the_kernel() {
+async fn only_a_bridge_macvlan_or_ovn_is_known_to_use_the_kernel() {
     for (kind, config, expected) in [
         ("bridge", json!({}), true),
         ("bridge", json!({"bridge.driver": "native"}), true),
         ("macvlan", json!(null), true),
-        ("bridge", json!({"bridge.driver": "openvswitch"}), false),
-        ("ovn", json!({}), false),
+        ("bridge", json!({"bridge.driver": "openvswitch"}), true),
+        ("ovn", json!({}), true),
         ("sriov", json!({}), false),
         ("physical", json!({}), false),
     ] {

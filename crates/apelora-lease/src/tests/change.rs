@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use crate::change::{Facts, Step, TRIAL_TIME, Wanted, next};
+use crate::change::{Facts, OPEN_VSWITCH_IS_NEW, Step, TRIAL_TIME, Wanted, next};
 use crate::message::{Quote, Record};
 use crate::roster::Member;
 use crate::{Phase, Report, Roster, Round, Valve};
@@ -69,6 +69,16 @@ fn a_run_goes_on_from_every_phase() {
     ] {
         let steps = [Wanted::Same, Wanted::Other, Wanted::Off].map(|wanted| next(wanted, &facts));
         assert_eq!(steps, [same, other, off], "{facts:?}");
+    }
+}
+
+#[test]
+fn enable_makes_a_new_roster_for_a_host_with_open_vswitch_and_for_no_other_hindrance() {
+    for (hindrance, step) in
+        [(OPEN_VSWITCH_IS_NEW, Step::Enter(Phase::Releasing)), ("it has XDP", Step::Done)]
+    {
+        let facts = with_s3(Phase::On, |report| Some(Report { hindrance: Some(hindrance.into()), ..report }));
+        assert_eq!(next(Wanted::Same, &facts), step);
     }
 }
 

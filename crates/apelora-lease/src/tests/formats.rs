@@ -84,9 +84,22 @@ fn the_stored_state_keeps_its_format() {
           ]
         }}"#
     );
-    let stored = Cluster::armed(3, 0).members[0].server.disk.clone().unwrap();
+    let new = Cluster::armed(3, 0).members[0].server.disk.clone().unwrap();
+    assert!(serde_json::to_string(&new).unwrap().ends_with(r#"],"may_use_open_vswitch":true}"#));
+    let stored = Stored { may_use_open_vswitch: false, ..new };
     assert_eq!(serde_json::to_string(&stored).unwrap(), text.split_whitespace().collect::<String>());
     assert_eq!(serde_json::from_str::<Stored>(&text).unwrap(), stored);
+}
+
+#[test]
+fn the_state_of_an_older_agent_allows_open_vswitch_only_with_the_next_roster() {
+    let mut server = Server::default();
+    server.start_agent(Time::ZERO, &roster(3, 1, Phase::Trial), Some(0)).unwrap();
+    server.disk.as_mut().unwrap().may_use_open_vswitch = false;
+    let mut agent = server.start_agent(Time::ZERO, &roster(3, 1, Phase::On), Some(0)).unwrap();
+    assert!(!agent.stored().may_use_open_vswitch);
+    agent.on_roster(Time::ZERO, &roster(3, 2, Phase::Trial), Some(0), &mut server);
+    assert!(server.disk.unwrap().may_use_open_vswitch);
 }
 
 #[test]
