@@ -3,11 +3,14 @@
 use apelora_api::{NetworkLease, OpenEnum, Unarmed};
 use apelora_fencing::forecast::{Doubt, Forecast};
 use apelora_fencing::restart_plan::{PlanKind, StayReason};
-use apelora_fencing::{ProofKind, ReasonCode};
+use apelora_fencing::{ProofKind, ReasonCode, Way};
 
 use crate::instances::Placed;
 use crate::protection::{Cause, Protection};
 use crate::text::group;
+
+const _: () =
+    assert!(Way::ALL.len() == 2, "weigh the new way here, and ask for its successor in protection.rs");
 
 const NO_BMC: Cause = Cause::Refused(ReasonCode::NotMapped);
 

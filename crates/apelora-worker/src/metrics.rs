@@ -14,7 +14,7 @@ use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::status::MemberStatus;
 use apelora_fencing::storage_lease::LeaseReading;
 use apelora_fencing::write::{AuditAction, AuditRow, RecordOutcome};
-use apelora_fencing::{Epoch, MemberName, ReasonCode};
+use apelora_fencing::{Epoch, MemberName, ReasonCode, Way};
 use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -228,15 +228,19 @@ impl Metrics {
 
     /// Updates the counters for a committed audit row.
     pub(crate) fn record_audit_row(&self, row: &AuditRow) {
+        let way = Way::ALL.iter().find(|way| way.audit_action() == row.action);
+        if let Some((way, outcome)) = way.zip(row.outcome) {
+            let counter = match way {
+                Way::PowerOff => &self.power_offs,
+                Way::Bar => &self.bars,
+            };
+            counter.get_or_create(&[("outcome", outcome.as_str())]).inc();
+        }
         match (row.action, row.outcome) {
-            (AuditAction::PowerOff, Some(outcome)) => {
-                self.power_offs.get_or_create(&[("outcome", outcome.as_str())]).inc();
-                if let (RecordOutcome::Refused, Some(reason)) = (outcome, row.reason) {
+            (AuditAction::PowerOff, Some(RecordOutcome::Refused)) => {
+                if let Some(reason) = row.reason {
                     self.refusals.get_or_create(&[("reason", reason.as_str())]).inc();
                 }
-            }
-            (AuditAction::Bar, Some(outcome)) => {
-                self.bars.get_or_create(&[("outcome", outcome.as_str())]).inc();
             }
             (AuditAction::Fenced, _) => {
                 if let Some(kind) = row.proof {
