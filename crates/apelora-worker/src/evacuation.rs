@@ -70,7 +70,8 @@ pub enum EvacuationError {
     Status(MemberName, String),
     /// The member counts as evacuated, but still runs instances.
     #[error(
-        "{0} is Evacuated, and these instances on it are not stopped: {1}. Wait, or stop them, and repeat this"
+        "{0} is Evacuated, and these instances on it are not stopped: {1}. Wait, or stop them, and repeat this. If an \
+         evacuation has failed, only a new one moves them: restore {0} first, with `apelora member work stop {0} --evacuate`"
     )]
     NotEmpty(MemberName, String),
     /// The cluster accepted the request, but the operation failed.
