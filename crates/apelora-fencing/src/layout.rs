@@ -45,3 +45,35 @@ pub struct NicTie {
     /// Whether `must_stay` may be incomplete, because the settings of some instances could not be read.
     pub has_unread: bool,
 }
+
+impl NicTie {
+    /// Pairs each parent with each of `members`.
+    pub fn parents_on(&self, members: &[MemberName]) -> BTreeSet<(String, MemberName)> {
+        let parents = self.nics.iter().filter_map(|(_, parent)| parent.as_ref());
+        parents.flat_map(|parent| members.iter().map(|member| (parent.clone(), member.clone()))).collect()
+    }
+
+    /// Fills `missing` and `unchecked`. `exists` is a member's answer about a parent, if it has given one.
+    pub fn compare_parents(
+        &mut self,
+        members: &[MemberName],
+        exists: impl Fn(&(String, MemberName)) -> Option<bool>,
+    ) {
+        for key in self.parents_on(members) {
+            // Incus hides a network from a restricted certificate with the same answer.
+            let is_visible = || members.iter().any(|it| exists(&(key.0.clone(), it.clone())) == Some(true));
+            let list = match exists(&key) {
+                Some(true) => continue,
+                Some(false) if is_visible() => &mut self.missing,
+                Some(false) | None => &mut self.unchecked,
+            };
+            list.entry(key.0).or_default().push(key.1);
+        }
+    }
+}
+
+/// The member that has all addresses of a service. Each of `holders` is the member at one address, if there is one.
+pub fn sole_holder(mut holders: impl Iterator<Item = Option<MemberName>>) -> Option<MemberName> {
+    let holder = holders.next()??;
+    holders.all(|other| other.as_ref() == Some(&holder)).then_some(holder)
+}

@@ -163,7 +163,7 @@ impl Catalog {
             member: instance.location.as_str().into(),
             architecture: config.architecture.clone(),
             is_vm,
-            autostart: if config.start_protected { Some(false) } else { config.autostart.as_bool() },
+            autostart: autostart(config),
             priority: config.autostart_priority,
             delay: config.autostart_delay,
             was_running: config.was_running() || state == InstanceState::Running,
@@ -227,6 +227,11 @@ impl Catalog {
         let project = if self.default_volume_projects.contains(project) { "default" } else { project };
         volumes.into_iter().map(|(pool, volume)| format!("{pool}/{project}/{volume}")).collect()
     }
+}
+
+/// Whether the owner wants the instance started after a failure, if the settings say so.
+fn autostart(config: &InstanceConfig) -> Option<bool> {
+    if config.start_protected { Some(false) } else { config.autostart.as_bool() }
 }
 
 #[cfg(test)]

@@ -113,9 +113,11 @@ async fn await_leader(client: &Client, switch: Switch) -> Result<Enabled, Client
     Ok(Enabled { switch, leader_follows, status })
 }
 
-/// Whether nothing is wrong, but the workers have not checked the BMCs that were just added, or members are arming.
+/// Whether the workers have not checked the BMCs that were just added, or members are arming, and nothing holds that up.
 fn is_settling(status: &Status) -> bool {
-    !status.needs_person && status.findings.iter().any(|finding| finding.passing() == Passing::AtStart)
+    status.findings.iter().all(|finding| {
+        !finding.needs_person || finding.code == apelora_client::api::FindingCode::UnmanagedNic
+    }) && status.findings.iter().any(|finding| finding.passing() == Passing::AtStart)
 }
 
 /// Whether the present leader has reported that it is in no dry run.

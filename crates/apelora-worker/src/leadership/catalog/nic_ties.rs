@@ -7,7 +7,7 @@ use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::restart_plan::Evacuate;
 use apelora_incus::{Device, Instance, InstanceConfig};
 
-use super::Catalog;
+use super::{Catalog, autostart};
 
 /// The project and name of a profile.
 type Profile = (String, String);
@@ -44,6 +44,7 @@ impl Catalog {
             tied.iter().filter(|it| !it.has_only_nics()).flat_map(|it| &it.profiles).collect();
         let is_movable = |it: &&Tied<'_>| {
             it.has_only_nics()
+                && autostart(it.config) != Some(false)
                 && self.storage.is_shared(it.config, attested) == Some(true)
                 && self.managed_bridges(it.config, attested).is_ok()
         };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use apelora_fencing::layout::{Layout, NicTie, Service};
+use apelora_fencing::layout::{Layout, NicTie, Service, sole_holder};
 use apelora_fencing::restart_plan::GroupRule;
 use apelora_fencing::{MemberName, OpenEnum};
 use apelora_incus::{Client, IncusError, Instance, InstanceConfig, Pool, Project};
@@ -105,7 +105,7 @@ impl SharedCatalog {
         let mut reads = lock(&self.0);
         let (found, others) = ties
             .iter()
-            .flat_map(|tie| parents_on(tie, members))
+            .flat_map(|tie| tie.parents_on(members))
             .partition(|key| reads.parents.answer(key) == Some(true));
         for (keys, pauses) in [(found, NAMED_PAUSES), (others, MISSING_PAUSES)] {
             reads.parents.refresh(keys, pauses, |(parent, member)| {
@@ -128,25 +128,12 @@ impl SharedCatalog {
         let reads = lock(&self.0);
         let mut nic_ties = reads.nic_ties.clone();
         for tie in &mut nic_ties {
-            for key in parents_on(tie, members) {
-                // Incus hides a network from a restricted certificate with the same answer.
-                let is_visible = || {
-                    members.iter().any(|it| reads.parents.answer(&(key.0.clone(), it.clone())) == Some(true))
-                };
-                let list = match reads.parents.answer(&key) {
-                    Some(true) => continue,
-                    Some(false) if is_visible() => &mut tie.missing,
-                    Some(false) | None => &mut tie.unchecked,
-                };
-                list.entry(key.0).or_default().push(key.1);
-            }
+            tie.compare_parents(members, |key| reads.parents.answer(key));
         }
         let services = reads.pools.value().unwrap_or_default().services;
         drop(reads);
         let sole = |(service, hosts): (Service, Vec<String>)| {
-            let mut holders = hosts.iter().map(|host| member_at(host));
-            let holder = holders.next()??;
-            holders.all(|other| other.as_ref() == Some(&holder)).then_some((OpenEnum::Known(service), holder))
+            Some((OpenEnum::Known(service), sole_holder(hosts.iter().map(|host| member_at(host)))?))
         };
         Layout { sole_services: services.into_iter().filter_map(sole).collect(), nic_ties }
     }
@@ -174,12 +161,6 @@ impl SharedCatalog {
             default_volume_projects: projects.filter(|p| p.shares_default_volumes).map(|p| p.name).collect(),
         }
     }
-}
-
-/// Pairs each parent of `tie` with each member.
-fn parents_on(tie: &NicTie, members: &[MemberName]) -> BTreeSet<(String, MemberName)> {
-    let parents = tie.nics.iter().filter_map(|(_, parent)| parent.as_ref());
-    parents.flat_map(|parent| members.iter().map(|member| (parent.clone(), member.clone()))).collect()
 }
 
 impl CatalogReads {
@@ -311,8 +292,9 @@ impl PoolCatalog {
                 (Service::OvnDatabase, server.ovn_databases),
                 (Service::LinstorController, server.linstor_controllers),
             ];
+            // Otherwise the reading is repeated soon, because LXD has its own rule for volumes.
+            self.uses.extend(uses.into_iter().filter(|(_, pool)| pools.contains_key(pool)));
         }
-        self.uses.extend(uses.into_iter().filter(|(_, pool)| pools.contains_key(pool)));
         self.pools.extend(pools);
         let has_linstor = self.pools.values().flatten().any(|pool| pool.driver == "linstor");
         self.services.retain(|(service, _)| has_linstor || *service != Service::LinstorController);

@@ -175,7 +175,7 @@ fn only_ceph_and_the_kernel_leave_no_gap_and_a_device_outranks_the_storage() {
     let on =
         |network: &str| Device { kind: "nic".into(), network: Some(network.into()), ..Device::default() };
     let data = |pool| disk(pool, Some("data"), "/data");
-    let networks = [("team", "lan", true), ("team", "ovn", false), ("default", "br0", true)];
+    let networks = [("team", "lan", true), ("team", "sriov", false), ("default", "br0", true)];
     let networks = networks.map(|(project, name, is_good)| ((project.to_owned(), name.to_owned()), is_good));
     let catalog = Catalog { networks: networks.into(), ..catalog() };
     for (devices, gap) in [
@@ -183,7 +183,7 @@ fn only_ceph_and_the_kernel_leave_no_gap_and_a_device_outranks_the_storage() {
         (vec![data("odd")], Some(Storage)),
         (vec![data("hidden")], Some(Storage)),
         (vec![data("odd"), on("br0")], Some(Unread)),
-        (vec![data("odd"), on("new"), on("ovn")], Some(ValveGap::Device)),
+        (vec![data("odd"), on("new"), on("sriov")], Some(ValveGap::Device)),
         (vec![Device { pool: None, ..data("") }], Some(ValveGap::Device)),
     ] {
         let listed = instance(|config| config.devices.extend(devices.clone()));
@@ -230,6 +230,7 @@ fn a_nic_is_a_tie_until_the_owner_has_chosen_and_only_if_nothing_else_is() {
         on_bridge("macvlan", |it| it.devices[1].nic_type = Some("macvlan".into())),
         on_bridge("managed", |it| it.devices[1] = nic("incusbr0")),
         on_bridge("moves", |it| it.evacuate = Some("migrate".into())),
+        on_bridge("never-started", |it| it.start_protected = true),
         on_bridge("stays", |it| it.evacuate = Some("stop".into())),
         on_bridge("local", |it| it.devices[0] = disk("local", None, "/")),
         on_bridge("auto", |it| it.evacuate = Some("auto".into())),
