@@ -1,7 +1,7 @@
 """A real three-member Incus cluster whose members fail: the worker ends them with proof, their instances run elsewhere, and
 no instance ever runs twice. The BMCs are simulated and really end the member; containers, cluster and moves are real.
 
-  incus.py VERSION [NAME ...]     VERSION is 6.0, 7.0 or lxd-5.0; without names every scenario; their names stand at their functions
+  incus.py VERSION [NAME ...]     VERSION is 6.0, 7.0, newest or lxd-5.0; without names every scenario; their names stand at their functions
 """
 import contextlib
 import os

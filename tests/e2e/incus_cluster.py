@@ -23,7 +23,7 @@ from harness import ROOT, TARGET, equal, eventually
 SCRIPT = ROOT / 'tests/labs/incus-cluster.sh'
 BMCS = TARGET / 'debug/examples/bmcs'
 LXD = 'lxd-5.0'
-VERSIONS = ('6.0', '7.0', LXD)
+VERSIONS = ('6.0', '7.0', 'newest', LXD)
 MEMBERS = ('m1', 'm2', 'm3')
 OFFLINE_THRESHOLD = 11  # s, the lowest that Incus accepts
 FENCE_AFTER = 20  # s, the lowest that the worker accepts
@@ -113,7 +113,7 @@ class Cluster:
         config = {f'features.{what}': 'false' for what in ('images', 'profiles', 'storage.volumes', 'networks')}
         self.ask('POST', '/1.0/projects', {'name': PROJECT, 'config': config})
         self.version = self.ask('GET', '/1.0')['environment']['server_version']
-        assert self.version.startswith(self.series.removeprefix('lxd-')), f'{self.series} was asked for, and {self.version} runs'
+        assert self.series == 'newest' or self.version.startswith(self.series.removeprefix('lxd-')), f'{self.series} was asked for, and {self.version} runs'
         self.has_its_hardware()
 
     def has_its_hardware(self):

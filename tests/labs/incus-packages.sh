@@ -3,6 +3,7 @@
 #
 #   incus-packages.sh 6.0   installs Incus 6.0, unless the machine has an Incus
 #   incus-packages.sh 7.0   unpacks Incus 7.0 with all that it depends on into a folder, and installs no Incus
+#   incus-packages.sh newest    does the same with the newest Incus of Debian unstable and experimental
 #   incus-packages.sh lxd-5.0   does the same with Debian's LXD
 #
 # Prints the folder that holds the version's `usr`; for 6.0 that is `/`. The folder of 7.0 is $INCUS_LAB_CACHE/incus-7.0
@@ -68,18 +69,21 @@ install_incus() {
   logged "${apt[@]}" install -y --no-install-recommends -t bookworm-backports incus-base incus-client e2fsprogs
 }
 
-# unpack_incus ROOT PACKAGE...: uses an apt that believes that nothing is installed, so it downloads every dependency. No package's
+# unpack_incus ROOT SUITES PACKAGE...: uses an apt that believes that nothing is installed, so it downloads every dependency. No package's
 # scripts run. ROOT appears only when it is complete.
 unpack_incus() {
   local new=$1.new state=$1.apt package
   local apt=(apt-get -q -o Dir::Etc::sourcelist=/dev/null -o "Dir::Etc::sourceparts=$state/sources"
-    -o "Dir::State=$state" -o "Dir::State::status=$state/status" -o "Dir::Cache=$state" -o APT::Sandbox::User=root)
+    -o "Dir::State=$state" -o "Dir::State::status=$state/status" -o "Dir::Cache=$state" -o APT::Sandbox::User=root
+    -o "Dir::Etc::preferences=$state/preferences")
   rm -rf "$new" "$state"
   mkdir -p "$new" "$state"/{sources,lists/partial,archives/partial}
   : >"$state/status"
-  sources 'trixie trixie-backports' >"$state/sources/incus.sources"
+  # As high as unstable, so that the newer version wins.
+  printf 'Package: incus*\nPin: release a=experimental\nPin-Priority: 500\n' >"$state/preferences"
+  sources "$2" >"$state/sources/incus.sources"
   logged "${apt[@]}" update
-  logged "${apt[@]}" install -y --download-only --no-install-recommends "${@:2}" "${UNPACKED[@]}"
+  logged "${apt[@]}" install -y --download-only --no-install-recommends "${@:3}" "${UNPACKED[@]}"
   for package in "$state"/archives/*.deb; do logged dpkg-deb --extract "$package" "$new"; done
   rm -rf "$state" "$new"/usr/share/{doc,locale,man}
   mv "$new" "$1"
@@ -87,7 +91,7 @@ unpack_incus() {
 
 case ${1:-} in
   6.0) root=/ ;;
-  7.0) root=$CACHE/incus-7.0 ;;
+  7.0 | newest) root=$CACHE/incus-$1 ;;
   lxd-5.0) root=$CACHE/lxd-5.0 ;;
   *) sed -n '2,/^set /{/^#/s/^# \{0,1\}//p}' "$0" >&2; exit 2 ;;
 esac
@@ -100,7 +104,8 @@ flock -w 600 9 || die "another lab installs Incus and does not end"
 install_tools
 case $1 in
   6.0) has_incus || install_incus ;;
-  7.0) [ -d "$root" ] || unpack_incus "$root" incus-base/trixie-backports incus-client/trixie-backports ;;
-  lxd-5.0) [ -d "$root" ] || unpack_incus "$root" lxd lxd-client ;;
+  7.0) [ -d "$root" ] || unpack_incus "$root" 'trixie trixie-backports' incus-base/trixie-backports incus-client/trixie-backports ;;
+  newest) [ -d "$root" ] || unpack_incus "$root" 'sid experimental' incus-base incus-client ;;
+  lxd-5.0) [ -d "$root" ] || unpack_incus "$root" trixie lxd lxd-client ;;
 esac
 echo "$root"
