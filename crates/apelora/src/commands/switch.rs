@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_client::api::{Leader, LeaderState, Passing, Status, Switch};
+use apelora_client::api::{Finding, FindingCode, Leader, LeaderState, Passing, Status, Switch};
 use apelora_client::{Client, ClientError};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -106,18 +106,19 @@ async fn await_leader(client: &Client, switch: Switch) -> Result<Enabled, Client
         sleep(POLL_INTERVAL).await;
     }
     let mut status = client.status().await?;
-    while leader_follows && is_settling(&status) && Instant::now() < deadline {
+    while leader_follows && is_settling(&status.findings) && Instant::now() < deadline {
         sleep(POLL_INTERVAL).await;
         status = client.status().await?;
     }
     Ok(Enabled { switch, leader_follows, status })
 }
 
-/// Whether the workers have not checked the BMCs that were just added, or members are arming, and nothing holds that up.
-fn is_settling(status: &Status) -> bool {
-    status.findings.iter().all(|finding| {
-        !finding.needs_person || finding.code == apelora_client::api::FindingCode::UnmanagedNic
-    }) && status.findings.iter().any(|finding| finding.passing() == Passing::AtStart)
+/// Whether the workers have not caught up with the commands just before: new BMCs, a new roster, or the arming.
+fn is_settling(findings: &[Finding]) -> bool {
+    let is_held_up = findings.iter().any(|it| it.needs_person && it.code != FindingCode::UnmanagedNic);
+    findings
+        .iter()
+        .any(|it| it.code == FindingCode::RosterChanging || (it.passing() == Passing::AtStart && !is_held_up))
 }
 
 /// Whether the present leader has reported that it is in no dry run.
@@ -132,4 +133,32 @@ fn render(first: &str, switch: &Switch) -> String {
     let others = switch.not_following.iter().map(|worker| worker.sentence.as_str());
     let lines = std::iter::once(first).chain(others).map(|line| hanging_indent("", line, terminal_width()));
     lines.collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use apelora_client::api::{Level, OpenEnum};
+
+    use super::*;
+
+    #[test]
+    fn enable_waits_for_a_new_roster_and_for_the_arming_beside_unmanaged_nics() {
+        let finding = |code: &str| Finding {
+            code: code.into(),
+            level: OpenEnum::Known(Level::AtRisk),
+            needs_person: code != "arming",
+            members: Vec::new(),
+            sentence: String::new(),
+            command: None,
+        };
+        for (codes, waits) in [
+            ("arming", true),
+            ("arming unmanaged_nic", true),
+            ("roster_changing not_armed", true),
+            ("unmanaged_nic", false),
+            ("arming not_mapped", false),
+        ] {
+            assert_eq!(is_settling(&Vec::from_iter(codes.split(' ').map(finding))), waits, "{codes}");
+        }
+    }
 }
