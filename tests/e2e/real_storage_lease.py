@@ -5,21 +5,34 @@ real_storage_lease.py [SCENARIO...]
 This file is also the program that plays one scenario inside its namespaces.
 """
 
+import contextlib
 import functools
 import os
 import pathlib
 import subprocess
 import sys
+import threading
+from collections.abc import Iterator
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "labs"))
 
 import real_storage_lease_converged as converged
 import real_storage_lease_guest as guest
+import real_storage_lease_whole as whole
 from guests import network
 from guests.lease import system
 from guests.lease.lab import Lab
 from harness import APELORA, Work, report
 
+# These need all processors.
+WHOLE = {
+    "whole-power-loss": whole.power_loss,
+    "whole-bmc": whole.power_loss_with_bmc,
+    "whole-cut-heals": whole.cut_heals,
+    "whole-cables": whole.cables_out,
+    "whole-reboots": whole.rolling_reboot,
+    "whole-exclusive-lock": whole.exclusive_lock,
+}
 # The longest first.
 SCENARIOS = {
     "total-cut": converged.total_cut,
@@ -28,17 +41,32 @@ SCENARIOS = {
     "all-off": converged.all_off,
     "dead-agent-reboot": guest.dead_agent_reboot,
     "cut-shutdown": converged.cut_shutdown,
+    "open-vswitch": guest.open_vswitch,
     "lacp": guest.lacp,
+    "stalled-card": guest.stalled_card,
     "active-backup": guest.active_backup,
     "no-valve": guest.no_valve,
+    **WHOLE,
 }
-# They mostly wait.
+# The others mostly wait.
 SIDE_BY_SIDE = int(os.environ.get("APELORA_TEST_CLUSTERS", len(os.sched_getaffinity(0))))
 INSIDE = "--inside"
+PLACES, QUEUE = threading.Semaphore(SIDE_BY_SIDE), threading.Lock()
+
+
+@contextlib.contextmanager
+def places(count: int) -> Iterator[None]:
+    with QUEUE:
+        for _ in range(count):
+            PLACES.acquire()
+    try:
+        yield
+    finally:
+        PLACES.release(count)
 
 
 def play(name: str) -> None:
-    with Work() as work:
+    with places(SIDE_BY_SIDE if name in WHOLE else 1), Work() as work:
         (work / "notes").touch()
         command = network.isolated(pathlib.Path(__file__).resolve(), INSIDE, name, work)
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True)

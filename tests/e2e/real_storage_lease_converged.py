@@ -14,7 +14,7 @@ from guests.lease import ceph, files
 from guests.lease.container import Container
 from guests.lease.lab import Lab
 from guests.lease.leader import is_armed
-from guests.lease.member import boot_id, ipv4
+from guests.lease.member import boot_id, expect_closed, ipv4
 
 # In seconds.
 TOTAL_CUT, CLOSES_WITHIN, RETURNS_WITHIN = 600, 45, 240
@@ -125,19 +125,14 @@ def total_cut(lab: Lab) -> None:
         def running() -> list[tuple[str, int]]:
             return [(boot_id(host), site.written(host)["process"]) for host in site.hosts]
 
-        def expect_closed() -> None:
-            for host in site.hosts:
-                rules = host.shell("nft list chain inet apelora_valve_spare lease")
-                assert "accept" not in rules, f"the valve of {host.name} is open: {rules}"
-
         before = running()
         in_parallel(Container.cut, site.hosts)
         lab.note("all members are cut off")
         time.sleep(CLOSES_WITHIN)
-        expect_closed()
+        in_parallel(expect_closed, site.hosts)
         stored = list(map(site.written, site.hosts))
         time.sleep(TOTAL_CUT - CLOSES_WITHIN)
-        expect_closed()
+        in_parallel(expect_closed, site.hosts)
         assert list(map(site.written, site.hosts)) == stored, "a client has written during the cut"
         in_parallel(Container.heal, site.hosts)
         lab.note("the cut heals")

@@ -11,25 +11,37 @@ from guests.host import run, wait_until
 from guests.lease import ceph, files
 from guests.lease.container import Container
 from guests.lease.emulated import Emulated
+from guests.lease.frame import Frame
 from guests.lease.lab import Lab
-from guests.lease.leader import is_armed
-from guests.lease.member import Member
+from guests.lease.leader import BARRED_REBOOT, LEASE, WAIT, is_armed
+from guests.lease.member import Member, ipv4, reboot
 from guests.lease.switch import LACP_TIMEOUT, Bond
 
-# The protocol's times, in seconds.
-LEASE, WAIT, BARRED_REBOOT = 40, 50, 180
 # For a frame to get from the guest's kernel to the switch, on a busy machine.
 IN_FLIGHT = 1
 ALL_CHATTER = {(sender, version) for sender in ("host", "instance") for version in (4, 6)}
 OLD, NEW = "old copy", "new copy"
+# Blanks a field in both slots of the agent's state, and mends their checksums.
+AS_BEFORE_OPEN_VSWITCH = """python3 - <<'END'
+import hashlib
+field = b',"may_use_open_vswitch":true'
+with open("/var/lib/apelora-lease/state", "r+b") as file:
+    for start in (0, 65536):
+        file.seek(start)
+        head = file.read(16)
+        slot = head + file.read(int.from_bytes(head[8:])).replace(field, b" " * len(field))
+        file.seek(start)
+        file.write(slot + hashlib.sha256(slot).digest())
+END
+"""
 
 
 class Site:
     """The emulated member m1, and its peers. Ceph runs on m2."""
 
-    def __init__(self, lab: Lab, peers: list[Container], bond: Bond) -> None:
+    def __init__(self, lab: Lab, peers: list[Container], bond: Bond, *, open_vswitch: bool) -> None:
         self.lab, self.leader, self.peers = lab, lab.leader, peers
-        self.guest = Emulated(lab, bond)
+        self.guest = Emulated(lab, bond, open_vswitch=open_vswitch)
         self.switch = self.guest.switch
         ceph.create(peers[:1], [self.guest.name])
         self.wait_for_instance()
@@ -114,11 +126,11 @@ class Site:
 
 
 @contextlib.contextmanager
-def site_in(lab: Lab, bond: Bond = "802.3ad") -> Iterator[Site]:
+def site_in(lab: Lab, bond: Bond = "802.3ad", *, open_vswitch: bool = False) -> Iterator[Site]:
     # A member arms only if it has this unit.
     files.add(lab.layer, f"{files.UNITS}/incus.service", "[Service]\nExecStart=sleep infinity\n")
     with lab.containers(["m2", "m3"]) as peers:
-        yield Site(lab, peers, bond)
+        yield Site(lab, peers, bond, open_vswitch=open_vswitch)
 
 
 def lacp(lab: Lab) -> None:
@@ -147,6 +159,81 @@ def active_backup(lab: Lab) -> None:
         time.sleep(5)
         site.expect_silence(closed_at)
         site.regain_lease(4)
+
+
+def open_vswitch(lab: Lab) -> None:
+    """The valve is as tight, and opens again, with the host's address on Open vSwitch. Other datapaths release it."""
+    with site_in(lab, open_vswitch=True) as site:
+
+        def expect_release(script: str, words: str) -> None:
+            site.guest.shell(script)
+            site.leader.wait_for(["m1"], lambda it: it.valve == "released" and words in (it.hindrance or ""), words)
+
+        expect_release(
+            f"systemctl stop apelora-lease\n{AS_BEFORE_OPEN_VSWITCH}systemctl start apelora-lease", "did not cover"
+        )
+        site.leader.switch_on(site.members, generation=2)
+        site.leader.arm("m1")
+        for version in (6, 4):
+            closed_at = site.close_valve()
+            site.guest.shell("ovs-appctl fdb/flush; ovs-appctl revalidator/purge; sleep 5")
+            site.expect_silence(closed_at)
+            site.regain_lease(version)
+            # From now on, every frame makes a detour through user space, where it loses its socket.
+            site.guest.shell("ovs-vsctl set open_vswitch . other_config:flow-limit=0")
+        expect_release("mv /run/openvswitch/db.{sock,away}", "cannot be read")
+        site.guest.shell("mv /run/openvswitch/db.{away,sock}")
+        site.leader.arm("m1")
+        for change, words in (
+            ("set bridge lan stp_enable=true -- set port bond0 other_config:stp-enable=false", "spanning tree"),
+            ("add-br other -- add-port other fast -- set interface fast type=afxdp", "of the type afxdp"),
+            ("add-bond other pair one two", "the bond pair"),
+            ("set bridge other datapath_type=netdev", "in user space"),
+            ("set open_vswitch . other_config:dpdk-init=try", "DPDK"),
+            ("set open_vswitch . other_config:hw-offload=true", "offloads"),
+        ):
+            expect_release(f"ovs-vsctl {change}", words)
+
+
+def stalled_card(lab: Lab) -> None:
+    """Two writes pass the valve in time, and arrive after the restart. Only the image with `exclusive-lock` is safe."""
+    with site_in(lab) as site:
+        peer, images = site.peers[0], ("m1", "locked")
+        peer.shell(f"rbd create {ceph.POOL}/locked --size 32M --image-feature layering,exclusive-lock")
+        # Ceph shuts out a whole client, so the second image gets its own.
+        mapping = f"{ipv4(peer.name)}:6789 name=admin,noshare {ceph.POOL} locked -"
+        site.guest.shell(f"echo '{mapping}' >/sys/bus/rbd/add_single_major")
+        site.leader.arm("m1")
+
+        def write_both(text: str, then: str) -> None:
+            options = f"bs={ceph.BLOCK} iflag=fullblock oflag=direct"
+            for disk in ("rbd0", "rbd1"):
+                site.guest.shell(f"(printf %-{ceph.BLOCK}s '{text}' | dd of=/dev/{disk} {options}) &>/dev/null {then}")
+
+        stalled_ports: set[bytes] = set()
+
+        def passes(frame: Frame) -> bool:
+            """Each connection stalls at its write. After any earlier loss, TCP would keep that in the kernel."""
+            port = frame.transport()[1][:2]
+            if OLD.encode() in frame.data:
+                stalled_ports.add(port)
+            return port not in stalled_ports
+
+        write_both("before", then="")
+        stalled_at, site.switch.forwards = time.monotonic(), passes
+        write_both(OLD, then="&")
+        wait_until(lambda: len(stalled_ports) == len(images), "both writes have passed the valve", 20)
+        site.switch.cut()
+        site.leader.prove_cut_off("m1")
+        for image in images:
+            began = time.monotonic()
+            ceph.write(peer, image, 0, NEW)
+            lab.note(f"the new copy's first write to {image} takes {time.monotonic() - began:.1f} s")
+        site.switch.deliver_late(stalled_at)
+        wait_until(lambda: ceph.read(peer, "m1", 1) == [OLD], "the late write damages the image without a lock", 30)
+        time.sleep(5)
+        assert ceph.read(peer, "locked", 1) == [NEW], "the late write has damaged the image with the lock"
+        assert ipv4("m1") in peer.shell("ceph osd blocklist ls")
 
 
 def no_valve(lab: Lab) -> None:
@@ -194,6 +281,6 @@ def dead_agent_reboot(lab: Lab) -> None:
         site.leader.prove_cut_off("m1")
         site.write(0, OLD)
         site.restart_elsewhere()
-        site.guest.shell("systemd-run --on-active=1 --timer-property=AccuracySec=1 systemctl reboot")
+        reboot(site.guest)
         lab.note("m1 is proven cut off, and a person reboots it")
         site.expect_harmless_reset(killed_at + LEASE + IN_FLIGHT, 60)

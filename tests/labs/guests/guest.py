@@ -27,6 +27,8 @@ KERNEL_OPTIONS = (
     "highres=off mitigations=off init_on_alloc=0 randomize_kstack_offset=off hardened_usercopy=off "
     "damon_stat.enabled=0 psi=0 audit=0 cgroup.memory=nokmem,nosocket"
 )
+# QEMU can emulate AMD's virtualization, but not Intel's.
+NESTING_CPU = "Westmere,vendor=AuthenticAMD,+svm,+npt,-vmx"
 SHARED_NODES = "node-name=shared-disk,file.node-name=shared-file"
 ORDERLY_SHUTDOWN = """
     incusd=$(</run/incusd.pid)
@@ -40,8 +42,7 @@ ORDERLY_SHUTDOWN = """
 
 def hardware(setup: Setup) -> list[str]:
     """QEMU's options. Saved guests can only be restored on the same hardware."""
-    # QEMU can emulate AMD's virtualization, but not Intel's.
-    cpu = "Westmere,vendor=AuthenticAMD,+svm,+npt,-vmx" if setup.instance == "virtual-machine" else "Westmere"
+    cpu = NESTING_CPU if setup.instance == "virtual-machine" else "Westmere"
     return [*COMMON_HARDWARE, "-cpu", cpu, "-m", "2048" if setup.is_large else "1024"]
 
 
@@ -115,9 +116,7 @@ class Guest:
 
     def save(self) -> None:
         """Writes the memory of the paused guest to its file, and ends the guest."""
-        self.monitor.execute("migrate-set-parameters", {"max-bandwidth": 1 << 40})
-        self.monitor.execute("migrate", {"uri": f"file:{self.memory_file}"})
-        wait_until(lambda: self.monitor.execute("query-migrate")["status"] == "completed", f"{self.name} is saved")
+        self.monitor.save(self.memory_file)
         self.process.terminate()
         self.process.wait()
         self.pid_file.unlink()

@@ -61,7 +61,7 @@ def in_parallel(function: Callable[[Item], Result], items: Iterable[Item]) -> li
         return list(pool.map(function, items))
 
 
-def cached(name: str, recipe: Iterable[bytes], build: Callable[[pathlib.Path], None]) -> pathlib.Path:
+def cached(name: str, recipe: Iterable[bytes], build: Callable[[pathlib.Path], object]) -> pathlib.Path:
     """Returns the folder that `build` has filled for this recipe. Folders of other recipes are removed."""
     folder = CACHE / f"{name}-{hashlib.sha256(b''.join(recipe)).hexdigest()[:12]}"
     with locked(CACHE / f"{name}.lock"):

@@ -5,6 +5,7 @@ import re
 import shutil
 import subprocess
 import tempfile
+from collections.abc import Sequence
 
 from .host import ONLINE, LabError, cached, run, say
 from .setups import Setup
@@ -39,11 +40,11 @@ def system_image(setup: Setup) -> pathlib.Path:
     return cached(name, [repr((SUITE, packages, ETC, BOOT_MODULES)).encode()], lambda folder: build(packages, folder))
 
 
-def program(image: pathlib.Path, path: str) -> list[str]:
+def program(image: pathlib.Path, path: str, environment: Sequence[str] = ()) -> list[str]:
     """The command that runs a program below the image's /usr on the host, with the image's own libraries."""
     libraries = image / "tree/usr/lib/x86_64-linux-gnu"
     loader = [f"{libraries}/ld-linux-x86-64.so.2", "--library-path", str(libraries)]
-    return ["env", f"QEMU_MODULE_DIR={libraries}/qemu", *loader, f"{image}/tree/usr/{path}"]
+    return ["env", f"QEMU_MODULE_DIR={libraries}/qemu", *environment, *loader, f"{image}/tree/usr/{path}"]
 
 
 def versions(image: pathlib.Path) -> str:
@@ -81,7 +82,7 @@ def make_bootable(folder: pathlib.Path) -> None:
     tree = folder / "tree"
     shutil.copy(next(path for path in tree.rglob("vmlinuz*") if path.is_file()), folder / "vmlinuz")
     copy_boot_modules(tree, kernel_release(tree), folder / "modules")
-    run("mke2fs", "-q", "-t", "ext4", "-d", tree, folder / "root.raw", "4G")
+    run("mke2fs", "-q", "-t", "ext4", "-d", tree, folder / "root.raw", "8G")
 
 
 def extract_packages(packages: tuple[str, ...], tree: pathlib.Path) -> None:

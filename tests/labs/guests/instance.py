@@ -39,19 +39,26 @@ def launch(setup: Setup, image: pathlib.Path) -> None:
     incus.request(HOST, "PUT", f"/1.0/instances/{NAME}/state", {"action": "start"})
 
 
-def container_image(image: pathlib.Path) -> bytes:
+def container_image(image: pathlib.Path, init: pathlib.Path = SOURCES / "workload.sh") -> bytes:
     files = {
         "rootfs/bin/busybox": (image / "tree/usr/bin/busybox").read_bytes(),
-        "rootfs/sbin/init": (SOURCES / "workload.sh").read_bytes(),
+        "rootfs/sbin/init": init.read_bytes(),
     }
     return pack([f"rootfs/{name}" for name in ("", "bin", "dev", "proc", "sbin", "sys")], files)
 
 
+def assemble(source: pathlib.Path) -> bytes:
+    with tempfile.TemporaryDirectory() as name:
+        code, raw = (pathlib.Path(name, file) for file in ("code.o", "code.raw"))
+        run("as", "-o", code, source)
+        run("objcopy", "--output-target=binary", "--only-section=.text", code, raw)
+        return raw.read_bytes()
+
+
 def virtual_machine_image(image: pathlib.Path) -> bytes:
     with tempfile.TemporaryDirectory() as name:
-        code, raw, disk = (pathlib.Path(name, file) for file in ("code.o", "disk.raw", "disk.qcow2"))
-        run("as", "-o", code, SOURCES / "workload.s")
-        run("objcopy", "--output-target=binary", "--only-section=.text", code, raw)
+        raw, disk = (pathlib.Path(name, file) for file in ("disk.raw", "disk.qcow2"))
+        raw.write_bytes(assemble(SOURCES / "workload.s"))
         run("truncate", "--size=64M", raw)
         run(*program(image, "bin/qemu-img"), "convert", "-f", "raw", "-O", "qcow2", raw, disk)
         return pack([], {"rootfs.img": disk.read_bytes()})

@@ -3,15 +3,16 @@
 import json
 import pathlib
 import socket
+from collections.abc import Sequence
 from typing import Any
 
-from .host import LabError
+from .host import LabError, wait_until
 from .image import program
 
 
-def emulator(image: pathlib.Path) -> list[str]:
+def emulator(image: pathlib.Path, environment: Sequence[str] = ()) -> list[str]:
     firmware = [word for name in ("qemu", "seabios") for word in ("-L", f"{image}/tree/usr/share/{name}")]
-    return [*program(image, "bin/qemu-system-x86_64"), *firmware]
+    return [*program(image, "bin/qemu-system-x86_64", environment), *firmware]
 
 
 class Monitor:
@@ -40,3 +41,9 @@ class Monitor:
     def has_seen(self, event: str) -> bool:
         self.state()
         return event in self.events
+
+    def save(self, path: pathlib.Path) -> None:
+        """Writes the memory of the paused guest to a file."""
+        self.execute("migrate-set-parameters", {"max-bandwidth": 1 << 40})
+        self.execute("migrate", {"uri": f"file:{path}"})
+        wait_until(lambda: self.execute("query-migrate")["status"] == "completed", f"{path} is saved")

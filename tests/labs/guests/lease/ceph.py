@@ -1,18 +1,17 @@
-"""Creates Ceph on members in namespaces, with Debian's units."""
+"""Creates Ceph on members, with Debian's units."""
 
 import uuid
 from collections.abc import Sequence
 
 from .. import network
 from ..host import in_parallel
-from .container import Container
-from .member import ipv4
+from .member import Member, ipv4
 
 POOL = "shared"
 BLOCK = 4096
 
 
-def create(hosts: Sequence[Container], images: Sequence[str]) -> None:
+def create(hosts: Sequence[Member], images: Sequence[str]) -> None:
     """Each host gets a monitor, and an OSD with a copy of all data. The timeouts are Ceph's own."""
     monitors = {host.name: f"[v2:{ipv4(host.name)}:3300,v1:{ipv4(host.name)}:6789]" for host in hosts}
     settings = {
@@ -24,11 +23,17 @@ def create(hosts: Sequence[Container], images: Sequence[str]) -> None:
         "bluestore_block_size": 2 << 30,
         "osd_mclock_skip_benchmark": "true",
         "rbd_cache": "false",
+        # These only cost processor time.
+        "bluestore_cache_trim_interval": 1,
+        "ms_async_op_threads": 1,
+        "osd_op_num_shards": 1,
+        **{f"debug_{part}": "0/0" for part in ("auth", "bluefs", "bluestore", "monc", "paxos", "rbd", "rocksdb")},
+        **{f"debug_{part}": "1/1" for part in ("mon", "osd")},
     }
     configuration = "".join(f"{name} = {value}\n" for name, value in settings.items())
     monitor_map = " ".join(f"--addv {name} '{addresses}'" for name, addresses in monitors.items())
 
-    def start_monitor(host: Container) -> None:
+    def start_monitor(host: Member) -> None:
         host.shell(f"""
             echo '[global]\n{configuration}' >/etc/ceph/ceph.conf
             monmaptool --create --fsid {settings["fsid"]} {monitor_map} /run/monmap
@@ -37,7 +42,7 @@ def create(hosts: Sequence[Container], images: Sequence[str]) -> None:
             systemctl enable --now ceph-mon@{host.name}
         """)
 
-    def start_osd(host: Container) -> None:
+    def start_osd(host: Member) -> None:
         disk = uuid.uuid4()
         host.shell(f"""
             number=$(ceph osd create {disk})
@@ -54,16 +59,16 @@ def create(hosts: Sequence[Container], images: Sequence[str]) -> None:
     hosts[0].shell("\n".join([f"ceph osd pool create {POOL} 8", *creations]))
 
 
-def with_image(host: Container, image: str, statements: str) -> str:
+def with_image(host: Member, image: str, statements: str) -> str:
     opening = f'c = rados.Rados(conffile=""); c.connect(); disk = rbd.Image(c.open_ioctx("{POOL}"), "{image}")'
     return host.shell(f"python3 -c 'import rados, rbd; {opening}; {statements}; disk.close()'")
 
 
-def write(host: Container, image: str, block: int, text: str) -> None:
+def write(host: Member, image: str, block: int, text: str) -> None:
     with_image(host, image, f'disk.write(b"{text}".ljust({BLOCK}), {block * BLOCK}); disk.flush()')
 
 
-def read(host: Container, image: str, blocks: int) -> list[str]:
+def read(host: Member, image: str, blocks: int) -> list[str]:
     """The texts in the first blocks."""
     data = with_image(host, image, f"print(disk.read(0, {blocks * BLOCK}).hex())")
     text = bytes.fromhex(data).decode()

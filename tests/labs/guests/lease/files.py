@@ -44,6 +44,13 @@ def add_service(folder: pathlib.Path, name: str, script: str, *, unit: str = "",
     enable(folder, name)
 
 
+def add_network(folder: pathlib.Path, script: str) -> None:
+    """An emulated member runs this script at each boot, and then takes the lab's commands."""
+    order = "After=openvswitch-switch.service\nBefore=network.target\nWants=network.target"
+    add_service(folder, "lab-network.service", script, unit=order, service="Type=oneshot")
+    add_service(folder, "lab-shell.service", "guest-shell.sh", unit="After=network.target")
+
+
 def add_lease(folder: pathlib.Path, programs: pathlib.Path) -> None:
     packaging = ROOT / "packaging/systemd"
     for pattern in ("*.service", "*.path", "*.timer"):

@@ -20,7 +20,15 @@ link add $port up master br0 type veth peer eth0 address 02:00:00:00:01:21 netns
 END
 }
 
-if [[ $(</etc/bond-mode) = 802.3ad ]]; then
+if [[ -S /run/openvswitch/db.sock ]]; then
+  # Open vSwitch is the bridge, and adds the VLAN's tag.
+  make_bond mode 802.3ad lacp_rate fast miimon 100 xmit_hash_policy layer3+4
+  ip link delete br0
+  ovs-vsctl add-br lan -- add-port lan bond0 -- add-port lan $port tag=50 \
+    -- add-port lan own tag=50 -- set interface own type=internal "mac=\"$mac\""
+  ip link set own up
+  own=own
+elif [[ $(</etc/bond-mode) = 802.3ad ]]; then
   # The VLAN is below the bridge.
   make_bond mode 802.3ad lacp_rate fast miimon 100 xmit_hash_policy layer3+4
   ip link add link bond0 name bond0.50 up master br0 type vlan id 50

@@ -11,6 +11,8 @@ from ..host import run, wait_until
 from .member import Member, ipv4, ipv6, write_file
 
 AGENT_PORT = 7386
+# The protocol's times, in seconds.
+LEASE, WAIT, BARRED_REBOOT = 40, 50, 180
 
 
 @dataclasses.dataclass(frozen=True)
@@ -45,11 +47,11 @@ class Leader:
         except TimeoutError as error:
             raise TimeoutError(f"{error}: {states}") from error
 
-    def switch_on(self, members: Sequence[Member]) -> None:
+    def switch_on(self, members: Sequence[Member], generation: int = 1) -> None:
         """Hands out a roster, and puts it in force once all members have passed their probes."""
         names = [member.name for member in members]
         roster = {
-            "generation": 1,
+            "generation": generation,
             "port": AGENT_PORT,
             "key": base64.b64encode(os.urandom(32)).decode(),
             "members": [{"name": name, "addresses": [ipv4(name), ipv6(name)]} for name in names],

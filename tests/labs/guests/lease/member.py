@@ -28,6 +28,16 @@ def boot_id(member: Member) -> str:
     return member.shell("cat /proc/sys/kernel/random/boot_id")
 
 
+def expect_closed(member: Member) -> None:
+    rules = member.shell("nft list chain inet apelora_valve_spare lease")
+    assert "accept" not in rules, f"the valve of {member.name} is open: {rules}"
+
+
+def reboot(member: Member) -> None:
+    """Returns before the shutdown begins."""
+    member.shell("systemd-run --on-active=1 --timer-property=AccuracySec=1 systemctl reboot")
+
+
 def write_file(member: Member, path: str, text: str) -> None:
     """Replaces a file at once. Only root can read it."""
     member.shell(f"""

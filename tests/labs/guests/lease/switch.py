@@ -75,6 +75,12 @@ class Switch:
     def heal(self) -> None:
         self.forwards = lambda _: True
 
+    def deliver_late(self, since: float) -> None:
+        """Forwards what the member has sent during a cut, as if it had waited in the queue of its card."""
+        for frame in self.sent(since):
+            if frame.kind == "other":
+                os.write(self.uplink, frame.data)
+
     def sent(self, since: float, until: float = float("inf")) -> list[Frame]:
         return [frame for frame in list(self.frames) if since <= frame.at <= until]
 

@@ -4,17 +4,23 @@ import pathlib
 import shutil
 
 from ..host import ONLINE, ROOT, cached, run, say
-from ..image import BOOT_MODULES, kernel_release, make_bootable
+from ..image import BOOT_MODULES, debian_mirror, kernel_release, make_bootable
 
-DEBIAN = "13"
+DEBIAN, BACKPORTS = "13", "trixie-backports"
 PACKAGES = (
     *("linux-image-cloud-amd64", "kmod", "busybox-static", "nftables", "procps", "python3"),
-    *("ceph-mon", "ceph-osd", "ceph-common", "python3-rbd"),
+    *("ceph-mon", "ceph-mgr", "ceph-osd", "ceph-common", "python3-rbd"),
     *("mariadb-server", "mariadb-backup", "galera-4", "socat"),
-    # For the host.
-    *("qemu-system-x86", "qemu-utils"),
+    *("openvswitch-switch", "ovn-host", "ovn-central", "e2fsprogs", "gdisk", "xz-utils"),
+    *(f"{name}/{BACKPORTS}" for name in ("incus-base", "incus-client")),
+    # For the host, and for Incus' virtual machines.
+    *("qemu-system-x86", "qemu-utils", "qemu-block-extra", "qemu-system-modules-spice", "ovmf"),
 )
-DISABLED = ("mariadb.service", "mariadb.socket", "mariadb-extra.socket", "ssh.service")
+DISABLED = (
+    *("mariadb.service", "mariadb.socket", "mariadb-extra.socket", "ssh.service"),
+    *("openvswitch-switch.service", "ovn-host.service", "ovn-central.service", "lxcfs.service"),
+    *("incus.socket", "incus-user.socket", "incus-startup.service"),
+)
 
 
 def image() -> pathlib.Path:
@@ -28,6 +34,8 @@ def build(folder: pathlib.Path) -> None:
     run("cp", "-a", run(ROOT / "tests/labs/debian.sh", DEBIAN, "host").strip(), tree)
     (tree / "usr/sbin/policy-rc.d").write_text("#!/bin/sh\nexit 101\n")
     (tree / "usr/sbin/policy-rc.d").chmod(0o755)
+    (tree / "etc/apt/sources.list.d/backports.list").write_text(f"deb {debian_mirror()} {BACKPORTS} main\n")
+    inside(tree, "apt-get", "update")
     inside(tree, "apt-get", "install", "-qy", "--no-install-recommends", *PACKAGES)
     inside(tree, "apt-get", "clean")
     inside(tree, "systemctl", "disable", *DISABLED)
@@ -52,5 +60,6 @@ def inside(tree: pathlib.Path, *command: str) -> str:
 def versions() -> str:
     tree = image() / "tree"
     listing = ("dpkg-query", "--show", "--showformat=${Package} ${source:Upstream-Version}\n")
-    found = run("chroot", tree, *listing, "ceph-osd", "mariadb-server", "nftables", "systemd").splitlines()
+    names = ("ceph-osd", "incus-base", "mariadb-server", "nftables", "openvswitch-switch", "ovn-central", "systemd")
+    found = run("chroot", tree, *listing, *names).splitlines()
     return ", ".join([f"Linux {kernel_release(tree)} in the guest", *found])
