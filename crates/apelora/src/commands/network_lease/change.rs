@@ -29,6 +29,12 @@ use crate::system;
 /// The time between two looks at the members.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Apelora has no access to Ceph, so it cannot see whether an image has the feature.
+const SECOND_LINE: &str = "A write that waits in a stalled network card is past the valve already. Ceph refuses such a late write \
+    if the image has the feature exclusive-lock, so give it to new volumes with `incus storage set POOL \
+    ceph.rbd.features=layering,exclusive-lock`, and keep other features that the pool names. For existing volumes, see \
+    /usr/share/doc/apelora/network-lease.md.";
+
 /// One run of a command.
 struct Run<'a> {
     environment: &'a EnvVars,
@@ -99,7 +105,8 @@ pub(super) fn enable(args: &NetworkLeaseArgs, environment: &EnvVars) -> Result<(
              is in a dry run. `apelora status` says which are protected.",
             if step == Step::Done { " already, with these members" } else { "" }
         ),
-    )
+    )?;
+    say("", SECOND_LINE)
 }
 
 pub(super) fn disable(is_confirmed: bool, environment: &EnvVars) -> Result<(), CommandError> {
