@@ -1,5 +1,5 @@
 #!/bin/busybox sh
-# shellcheck shell=dash disable=SC3045
+# shellcheck shell=dash disable=SC2123,SC3045
 # Process 1 of the container. Each start counts on from the one before, in two files of its own: it syncs the first, and
 # leaves the second to the kernel, so that a page is always dirty. A client gets the last synced line by HTTP.
 # ledger.py reads the files from outside. They are overwritten in place, so each stays in its block of the disk.
