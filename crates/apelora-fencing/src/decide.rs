@@ -129,7 +129,10 @@ pub fn judge(world: &World, member: &MemberFacts, counts: &MemberCounts<'_>, lim
         let (refusal, measured) = evaluate(&input);
         Finding { guard, refusal, measured }
     });
-    let network_lease = member.network_lease.map(|bar| bar.refusal(limits.loop_guard).map_or(Ok(()), Err));
+    let network_lease = member.network_lease.map(|bar| match bar.refusal(limits.loop_guard) {
+        Some(ReasonCode::NothingToRestart) if member.targets_unread => Err(ReasonCode::TargetsUnread),
+        refusal => refusal.map_or(Ok(()), Err),
+    });
     let mut verdict = Verdict {
         member: member.name.clone(),
         action: choose_action(&findings, &input),
@@ -173,6 +176,7 @@ fn allows_watching(reason: ReasonCode, input: &GuardInput<'_>) -> bool {
         | ReasonCode::NoNewConnection
         | ReasonCode::ClusterCertificate
         | ReasonCode::NothingToRestart
+        | ReasonCode::TargetsUnread
         // The BMC answers but does not switch the power. Its readings still count.
         | ReasonCode::ResetRejected
         | ReasonCode::ResetNotOffered

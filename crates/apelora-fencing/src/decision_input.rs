@@ -145,6 +145,9 @@ pub struct MemberFacts {
     /// Whether the member may run instances, and none would restart elsewhere after a power-off.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stranded: bool,
+    /// Whether the member may run instances, and there is no recent reading of the targets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub targets_unread: bool,
     /// Whether the member has a proof of a kind that the worker does not know.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unknown_proof: bool,
@@ -229,6 +232,7 @@ impl MemberFacts {
             silent_for: None,
             hardware_unread: false,
             stranded: false,
+            targets_unread: false,
             unknown_proof: false,
             network_lease: None,
         }

@@ -13,7 +13,7 @@ use apelora_fencing::identity::SystemUuid;
 use apelora_fencing::stored_rows::{MemberRow, StoredState};
 use apelora_fencing::{BootTime, MemberName};
 
-use crate::event::Pass;
+use crate::event::{Pass, Stranded};
 use crate::login_backoff::LoginBackoff;
 use crate::member_tracker::MemberTracker;
 use crate::supervisor::SupervisorSettings;
@@ -63,7 +63,8 @@ pub(crate) fn build_world(pass: &Pass, stored: &StoredState, inputs: &WorldInput
                 others.any(|(_, uuid)| uuid.could_be(mapped))
             });
         facts.hardware = if belongs_to_other { HardwareMatch::Different } else { compared };
-        facts.stranded = pass.stranded.contains(name);
+        facts.stranded = pass.stranded.get(name) == Some(&Stranded::NoRestart);
+        facts.targets_unread = pass.stranded.get(name) == Some(&Stranded::TargetsUnread);
         with_last_send(facts, stored, row, entry)
     });
     World {

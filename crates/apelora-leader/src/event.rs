@@ -1,6 +1,6 @@
 //! The inputs of the supervisor ([`Event`]) and its outputs ([`Effect`]).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +16,15 @@ use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::write::{CommitError, Committed, Write};
 use apelora_fencing::{BootTime, MemberName, ReasonCode, RecordId, Ticket};
 use apelora_lease::{Orders, Round};
+
+/// Why the power-off of a member may only end instances.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stranded {
+    /// The plan restarts none of them.
+    NoRestart,
+    /// There is no recent reading to plan with.
+    TargetsUnread,
+}
 
 /// An input of the supervisor.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,8 +64,8 @@ pub struct Pass {
     pub former_ids: Vec<ClusterId>,
     /// Whether a new connection to a running member works.
     pub connection: NewConnection,
-    /// The members whose power-off would only end instances, from [`crate::Recovery::stranded_members`].
-    pub stranded: BTreeSet<MemberName>,
+    /// The members whose power-off may only end instances, from [`crate::Recovery::stranded_members`].
+    pub stranded: BTreeMap<MemberName, Stranded>,
     /// What members report about themselves. A member is missing if nothing is known about it.
     pub reports: BTreeMap<MemberName, MemberReport>,
     /// The lease readings of all lockspaces that could be read.

@@ -87,7 +87,7 @@ fn world() -> impl Strategy<Value = World> {
 /// Changes that make it less safe to switch off the member at the given index.
 ///
 /// A change may affect other members only by altering the number of Offline members.
-const LESS_SAFE_CHANGES: [fn(&mut World, usize); 26] = [
+const LESS_SAFE_CHANGES: [fn(&mut World, usize); 27] = [
     |w, i| w.members[i].offline_for = w.members[i].offline_for.map(|d| d / 2),
     |w, i| w.members[i].offline_for = None,
     |w, i| w.members[i].second_view_agrees = false,
@@ -125,6 +125,7 @@ const LESS_SAFE_CHANGES: [fn(&mut World, usize); 26] = [
     },
     |w, i| w.members[i].hardware_unread = true,
     |w, i| w.members[i].stranded = true,
+    |w, i| w.members[i].targets_unread = true,
     |w, _| w.connection = NewConnection::Fails,
     |w, _| w.lease.remaining /= 2,
     |w, _| w.lease.held = false,

@@ -21,14 +21,20 @@ pub(super) fn is_only_cut_off(supervisor: &Supervisor, member: &MemberName) -> b
 }
 
 impl Recovery {
-    /// Returns what the proof `cut-off` would do for each member. The worker passes that on in the next pass.
-    pub fn cut_off_plans(&self, supervisor: &Supervisor) -> BTreeMap<MemberName, CutOffPlan> {
-        let members = supervisor.view().filter(|_| self.is_loaded).into_iter().flat_map(ClusterView::members);
+    /// Returns what the proof `cut-off` would do for each member. The worker passes that on in the pass of `view`.
+    pub fn cut_off_plans(
+        &self,
+        supervisor: &Supervisor,
+        view: &ClusterView,
+    ) -> BTreeMap<MemberName, CutOffPlan> {
+        let members = view.members().iter().filter(|_| self.is_loaded);
         let plan = |member: &MemberName| {
             Some(
-                if self.is_proof_needed(supervisor, member) || self.restarts_any(supervisor, member, true)? {
+                if self.is_proof_needed(supervisor, member)
+                    || self.restarts_any(supervisor, view, member, true)?
+                {
                     CutOffPlan::Restarts
-                } else if self.restarts_any(supervisor, member, false)? {
+                } else if self.restarts_any(supervisor, view, member, false)? {
                     CutOffPlan::Bypassed
                 } else {
                     CutOffPlan::Nothing
@@ -39,13 +45,19 @@ impl Recovery {
     }
 
     /// Whether an instance of the member would be started elsewhere; `None` before the capacity was read.
-    fn restarts_any(&self, supervisor: &Supervisor, member: &MemberName, is_cut_off: bool) -> Option<bool> {
+    fn restarts_any(
+        &self,
+        supervisor: &Supervisor,
+        view: &ClusterView,
+        member: &MemberName,
+        is_cut_off: bool,
+    ) -> Option<bool> {
         let requests = self.inventory.on_member(member).filter_map(|(id, entry)| {
             let instance = entry.settings.as_deref()?;
             let bypasses_valve = is_cut_off && valve_gap(supervisor, instance).is_some();
             Some(Request { start: self.should_start(id)?, bypasses_valve, ..instance.into() })
         });
-        let plans = self.targets(supervisor, Some(member), &[])?.plan(&requests.collect::<Vec<_>>());
+        let plans = self.targets(supervisor, view, Some(member), &[])?.plan(&requests.collect::<Vec<_>>());
         Some(plans.iter().any(|plan| matches!(plan, RestartPlan::Restart(_))))
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use apelora_fencing::cluster_view::{ClusterView, ListedStatus};
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::{
     Capacity, GroupRule, Instance, Request, RestartPlan, StayReason, Targets, volume_groups,
@@ -16,9 +17,9 @@ use super::event::{RecoveryEffect, RestartKey};
 use super::restart::Restart;
 use crate::supervisor::Supervisor;
 
-/// The time between two readings of the capacity while no restart needs a target.
+/// The time between two readings of the capacity while nothing has failed.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
-/// The time between two readings of the capacity while a restart needs a target.
+/// The time between two readings of the capacity while a restart needs a target, or a power-off may come.
 const BUSY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long a member that has failed starts comes last.
@@ -43,13 +44,16 @@ type PlanInput = (BootTime, Option<BootTime>, Vec<(RestartKey, u32)>);
 
 impl CapacityCache {
     /// Requests a reading when one is due, or when the latest one began before `proof_noticed_at`.
+    ///
+    /// A failure has readings of its own, at the start of its grace period and just before the end.
     pub(super) fn request(&mut self, cx: &mut RecoveryContext<'_>, proof_noticed_at: BootTime) {
         let is_one_left_on =
             cx.supervisor.world().is_some_and(|world| world.members.iter().any(|facts| facts.stranded));
+        let due_at = cx.supervisor.targets_due_at(cx.now);
         let interval = match () {
-            () if self.poll.is_older_than(proof_noticed_at) => Duration::ZERO,
+            () if self.poll.is_older_than(proof_noticed_at.max(due_at.unwrap_or_default())) => Duration::ZERO,
             () if self.failure.is_some() => RETRY_PAUSE,
-            () if self.is_needed || is_one_left_on => BUSY_INTERVAL,
+            () if self.is_needed || is_one_left_on || due_at.is_some() => BUSY_INTERVAL,
             () => IDLE_INTERVAL,
         };
         self.poll.request(cx, interval, || RecoveryEffect::ReadCapacity);
@@ -64,6 +68,13 @@ impl CapacityCache {
     /// When the latest reading was requested.
     pub(super) fn read_at(&self) -> Option<BootTime> {
         self.latest.as_ref().map(|(at, _)| *at)
+    }
+
+    /// Whether the latest reading may decide about a member. One reading may have failed since.
+    pub(super) fn is_recent(&self, now: BootTime, offline_since: Option<BootTime>) -> bool {
+        let is_busy = offline_since.is_some_and(|since| now.since(since) >= BUSY_INTERVAL);
+        let interval = if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL };
+        self.read_at().is_some_and(|at| now.since(at) <= interval + BUSY_INTERVAL)
     }
 
     fn is_in_maintenance(&self, member: &MemberName) -> bool {
@@ -85,20 +96,25 @@ impl Recovery {
             .any(|capacity| capacity.member == *member && !capacity.in_maintenance && capacity.free.is_none())
     }
 
-    /// Returns the members that can take the instances of `failed`; `None` before the capacity was read.
+    /// Returns the members of `view` that can take the instances of `failed`; `None` before the capacity was read.
     ///
     /// Memory is booked for instances that were started after the reading, or are about to start. The
     /// restarts in `replanned` are left out.
     pub(super) fn targets(
         &self,
         supervisor: &Supervisor,
+        view: &ClusterView,
         failed: Option<&MemberName>,
         replanned: &[RestartKey],
     ) -> Option<Targets<'_>> {
         let (read_at, capacity) = self.capacity.latest.as_ref()?;
         let measured_at = read_at.earlier(capacity.memory_age);
         let counts = self.inventory.counts();
-        let is_left = |member: &MemberName| Some(member) != failed && supervisor.member(member).is_up();
+        let is_left = |member: &MemberName| {
+            Some(member) != failed
+                && view.status(member).is_some_and(ListedStatus::is_alive)
+                && supervisor.member(member).proof().is_none()
+        };
         let mut targets = Targets::new(capacity, |member| {
             is_left(member).then(|| counts.get(member).copied().unwrap_or(0))
         });
@@ -182,7 +198,8 @@ impl Recovery {
         if std::mem::replace(&mut self.capacity.planned, input) == self.capacity.planned {
             return;
         }
-        let Some(mut targets) = self.targets(cx.supervisor, None, &keys) else { return };
+        let Some(view) = cx.supervisor.view() else { return };
+        let Some(mut targets) = self.targets(cx.supervisor, view, None, &keys) else { return };
         self.failing_members(cx.now).into_iter().for_each(|member| targets.demote(member));
         let requests: Vec<_> = keys.iter().filter_map(|key| self.request(cx, key)).collect();
         let plans = targets.plan(&requests);

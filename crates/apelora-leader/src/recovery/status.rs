@@ -89,7 +89,8 @@ impl Recovery {
         };
         let requests: Vec<_> =
             entries.iter().filter_map(|(_, entry)| entry.settings.as_deref()).map(request).collect();
-        let plans = self.targets(supervisor, Some(member), &[]).map(|targets| targets.plan(&requests));
+        let targets = supervisor.view().and_then(|list| self.targets(supervisor, list, Some(member), &[]));
+        let plans = targets.map(|targets| targets.plan(&requests));
         let mut plans = plans.into_iter().flatten();
         let proof = self.old_servers.get(member).and_then(|server| server.usable_proof());
         let is_proven_off = self.old_servers.get(member).is_some_and(|server| server.proof.is_some());

@@ -2,7 +2,7 @@
 //!
 //! Silence does not show that a member is dead: its daemon may be frozen, or only its instances' network may work.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::ClusterView;
@@ -11,21 +11,29 @@ use apelora_fencing::restart_plan::{Request, RestartPlan};
 
 use super::Recovery;
 use super::inventory::Entry;
+use crate::event::Stranded;
 use crate::supervisor::Supervisor;
 
 impl Recovery {
-    /// Returns the members that are down in `view`, and whose power-off would only end instances.
+    /// Returns the members that are down in `view`, and whose power-off may only end instances.
     ///
     /// The worker passes them on in the [`Pass`](crate::event::Pass) of that view, and the supervisor leaves them on.
-    pub fn stranded_members(&self, supervisor: &Supervisor, view: &ClusterView) -> BTreeSet<MemberName> {
+    pub fn stranded_members(
+        &self,
+        supervisor: &Supervisor,
+        view: &ClusterView,
+    ) -> BTreeMap<MemberName, Stranded> {
         let down =
             view.members().iter().filter(|listed| !listed.status.is_alive()).map(|listed| &listed.name);
         down.filter(|member| supervisor.member(member).row().is_some_and(|row| !row.is_proven_off()))
             .filter(|member| self.would_end_instances(supervisor, member))
-            .filter(|member| {
-                !self.is_proof_needed(supervisor, member) && !self.would_restart(supervisor, member)
+            .filter(|member| !self.is_proof_needed(supervisor, member))
+            .filter_map(|member| {
+                if !self.capacity.is_recent(view.requested_at(), supervisor.offline_since(member)) {
+                    return Some((member.clone(), Stranded::TargetsUnread));
+                }
+                (!self.would_restart(supervisor, view, member)).then(|| (member.clone(), Stranded::NoRestart))
             })
-            .cloned()
             .collect()
     }
 
@@ -53,8 +61,8 @@ impl Recovery {
     /// Whether the plan restarts an instance of the member. There is no plan without the capacity.
     ///
     /// A member that answers surely runs, so it is not given up for an instance that its owner has stopped.
-    fn would_restart(&self, supervisor: &Supervisor, member: &MemberName) -> bool {
-        let Some(targets) = self.targets(supervisor, Some(member), &[]) else { return false };
+    fn would_restart(&self, supervisor: &Supervisor, view: &ClusterView, member: &MemberName) -> bool {
+        let Some(targets) = self.targets(supervisor, view, Some(member), &[]) else { return false };
         let (is_missed, requests): (Vec<_>, Vec<_>) = self
             .inventory
             .on_member(member)

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use apelora_fencing::BootTime;
 use apelora_fencing::cluster_view::ClusterView;
+use apelora_fencing::{BootTime, MemberName};
 
 use crate::supervisor::Supervisor;
 
@@ -22,6 +22,21 @@ impl Supervisor {
         let starts = self.tracker.members.values().filter_map(|tracked| tracked.offline_since);
         let ends = starts.map(|since| since + self.limits.fence_after);
         ends.filter(move |end| Some(*end) > decided && view_at < *end + PROBE_LEAD)
+    }
+
+    /// When the member's grace period began.
+    pub(crate) fn offline_since(&self, member: &MemberName) -> Option<BootTime> {
+        self.tracker.members.get(member)?.offline_since
+    }
+
+    /// When a grace period last began or came close to its end; `None` if no Offline member lacks a proof.
+    pub(crate) fn targets_due_at(&self, now: BootTime) -> Option<BootTime> {
+        let offline =
+            self.tracker.members.iter().filter_map(|(member, it)| Some((member, it.offline_since?)));
+        let unproven = offline.filter(|(member, _)| self.member(member).proof().is_none());
+        let times =
+            unproven.flat_map(|(_, since)| [since, (since + self.limits.fence_after).earlier(PROBE_LEAD)]);
+        times.filter(|at| *at <= now).max()
     }
 
     /// Schedules a pass shortly before the next end of a grace period, or at that end.

@@ -339,9 +339,10 @@ impl LeaderLoop {
         let is_switched_on = was_off && self.roster.is_some();
         let is_known_to_all =
             self.known_to_all.update(self.context.clock.boot(), reading.network_lease.is_known_to_all);
+        let view = reading.pass.view.as_ref();
         reading.pass.network_lease = (self.roster.is_some() || is_unreadable).then(|| NetworkLeaseInput {
             is_known_to_all,
-            plans: self.recovery.cut_off_plans(&self.supervisor),
+            plans: view.map(|view| self.recovery.cut_off_plans(&self.supervisor, view)).unwrap_or_default(),
         });
         self.handle_event(Event::Pass(Box::new(reading.pass)));
         if is_switched_on {

@@ -85,7 +85,7 @@ pub(super) async fn read_pass(
         map,
         former_ids: seen.former_ids,
         connection: seen.connection,
-        stranded: std::collections::BTreeSet::new(),
+        stranded: BTreeMap::new(),
         fresh_id,
     };
     let notes = PassNotes { map_problem, map_warnings, power_locks, product: seen.product };

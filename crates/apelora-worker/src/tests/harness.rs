@@ -377,7 +377,7 @@ impl<'a> PowerOffRun<'a> {
             map: if self.passes < mapped_from { MapState::Absent } else { map },
             former_ids: Vec::new(),
             connection: NewConnection::Works,
-            stranded: std::collections::BTreeSet::new(),
+            stranded: BTreeMap::new(),
             fresh_id: RecordId(Uuid::from_u128(1000 + u128::from(self.passes))),
         }
     }

@@ -186,7 +186,7 @@ impl Exploration {
             map: self.maps[s.map].clone(),
             former_ids: Vec::new(),
             connection: NewConnection::Works,
-            stranded: std::collections::BTreeSet::new(),
+            stranded: std::collections::BTreeMap::new(),
             fresh_id: RecordId(Uuid::from_u128(s.ids)),
         };
         let mut offline = 0;

@@ -436,7 +436,7 @@ impl Rig {
             map: self.map.clone(),
             former_ids: Vec::new(),
             connection: NewConnection::Works,
-            stranded: std::collections::BTreeSet::new(),
+            stranded: BTreeMap::new(),
             fresh_id: RecordId(Uuid::from_u128(self.ids)),
         };
         self.answer(self.pass_delay, Event::Pass(Box::new(pass)));

@@ -110,6 +110,8 @@ pub(crate) struct Placement {
     pub(crate) apart: Vec<Vec<usize>>,
     /// Whether a VM fails to start on a server that lacks the memory.
     pub(crate) vms_need_room: bool,
+    /// Whether each reading of the capacity fails.
+    pub(crate) is_unreadable: bool,
 }
 
 #[derive(Clone, Debug)]

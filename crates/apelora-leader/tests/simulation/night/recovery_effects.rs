@@ -145,6 +145,9 @@ impl Night {
                     listed.settings.is_ok().then_some(Some(listed)).ok_or_else(|| "no answer".to_owned());
                 RecoveryEvent::Located(key, readable.and(found))
             }
+            RecoveryEffect::ReadCapacity if self.guests.placement.is_unreadable => {
+                RecoveryEvent::CapacityRead(Err("timed out".to_owned()))
+            }
             RecoveryEffect::ReadCapacity => {
                 RecoveryEvent::CapacityRead(readable.map(|()| self.guests.capacity(&self.site, now)))
             }

@@ -480,6 +480,7 @@ impl Night {
                 let Worker { supervisor, recovery, .. } = &self.workers[w];
                 let known = supervisor.as_ref().zip(view.as_ref().ok());
                 let stranded = known.map(|(supervisor, view)| recovery.stranded_members(supervisor, view));
+                let network_lease = self.lease_input(w, view.as_ref().ok());
                 let pass = Pass {
                     ticket,
                     view,
@@ -488,7 +489,7 @@ impl Night {
                     cluster: None,
                     reports: self.site.reports(self.now, probes),
                     storage_leases: self.site.lease_readings(boot, self.now),
-                    network_lease: self.lease_input(w),
+                    network_lease,
                     shutdown_timeout: self.site.shutdown_timeout,
                     stored: self.db_is_readable().then(|| self.store.read(self.db_now())),
                     map: self.site.map.clone(),

@@ -12,6 +12,7 @@ mod rules;
 use std::ops::Range;
 use std::sync::Arc;
 
+use apelora_fencing::cluster_view::ClusterView;
 use apelora_fencing::network_lease::{NetworkLeaseInput, NetworkLeaseStatus};
 use apelora_fencing::{MemberName, Ticket};
 use apelora_lease::wire::LEADER;
@@ -98,9 +99,10 @@ impl Night {
     }
 
     /// What worker `w` tells its supervisor about the lease in a pass.
-    pub(super) fn lease_input(&self, w: usize) -> Option<NetworkLeaseInput> {
+    pub(super) fn lease_input(&self, w: usize, view: Option<&ClusterView>) -> Option<NetworkLeaseInput> {
         let lease = self.network_lease.as_ref().filter(|it| it.worker_files[w].phase != Phase::Off)?;
-        let plans = self.workers[w].recovery.cut_off_plans(self.workers[w].supervisor.as_ref()?);
+        let (recovery, supervisor) = (&self.workers[w].recovery, self.workers[w].supervisor.as_ref()?);
+        let plans = view.map(|view| recovery.cut_off_plans(supervisor, view)).unwrap_or_default();
         Some(NetworkLeaseInput { is_known_to_all: self.now >= lease.older_until, plans })
     }
 

@@ -189,3 +189,51 @@ fn the_usual_rules_apply_when_room_appears() {
         },
     );
 }
+
+#[test]
+fn a_hold_on_the_last_target_counts_until_just_before_the_power_off() {
+    play(
+        |_| {},
+        |it| {
+            it.fault(Fault::Partition(Partition::Cluster));
+            it.within(FENCED_IN, |it| it.condition().will_be_switched_off);
+            it.wait(24);
+            it.fault(Fault::Instances(InstanceFault::NoTargets(END)));
+            it.during(100, Incident::is_spared);
+            assert!(it.is_asked_because("nothing_to_restart"), "{:?}", it.condition());
+        },
+    );
+}
+
+#[test]
+fn nothing_is_switched_off_while_the_targets_cannot_be_read() {
+    play(
+        |_| {},
+        |it| {
+            it.fault(Fault::Partition(Partition::Cluster));
+            it.within(FENCED_IN, |it| it.condition().will_be_switched_off);
+            it.0.guests.placement.is_unreadable = true;
+            it.during(240, Incident::is_spared);
+            assert!(it.is_asked_because("targets_unread"), "{:?}", it.condition());
+            it.0.guests.placement.is_unreadable = false;
+            it.within(30, Incident::is_switched_off);
+        },
+    );
+}
+
+#[test]
+fn a_gap_in_the_member_list_is_not_taken_for_a_lack_of_targets() {
+    for gap in [15, 25, 50] {
+        play(
+            |_| {},
+            |it| {
+                it.fault(Fault::Partition(Partition::Cluster));
+                it.fault(Fault::MuteCluster(gap * 1_000));
+                it.during(gap + FENCED_IN, |it| {
+                    it.condition().reason.as_deref() != Some("nothing_to_restart")
+                });
+                it.within(60, Incident::is_recovered);
+            },
+        );
+    }
+}
