@@ -137,6 +137,8 @@ pub struct Agent {
     arm_from: Time,
     /// When it last heard too few peers for a lease.
     deaf_at: Time,
+    /// When that had last been so for [`SILENCE`], which a lost datagram does not cause.
+    alone_at: Time,
     ask_at: Time,
     barred_at: Option<Time>,
     stopping_since: Option<Time>,
@@ -196,6 +198,7 @@ impl Agent {
             is_refused: false,
             arm_from: now,
             deaf_at: now,
+            alone_at: now,
             ask_at: now,
             stopping_since: None,
             wished: None,
@@ -389,8 +392,11 @@ impl Agent {
         };
         let mut peers: Vec<_> = (0..self.peers.len()).map(|seat| self.record(now, seat)).collect();
         let own = self.stored.seat.and_then(|seat| peers.get_mut(usize::from(seat)));
-        if let Some((own, reboot)) = own.zip(self.reboot(now)) {
-            own.tell_reboot(reboot);
+        if let Some(own) = own {
+            match self.reboot(now) {
+                Some(reboot) => own.tell_reboot(reboot),
+                None => own.tell_company(now.saturating_sub(self.alone_at)),
+            }
         }
         Report {
             quote: Quote { boot: self.stored.boot, at: now },

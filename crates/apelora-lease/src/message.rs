@@ -149,7 +149,8 @@ pub struct Report {
     pub is_wished_armed: bool,
     /// Why its member must not arm, as a clause with the remedy.
     pub hindrance: Option<String>,
-    /// Its records, by seat. The one for its own seat has the agent's age as that of the last promise, and its [`Reboot`].
+    /// Its records, by seat. The one for its own seat has the agent's age as that of the last promise, and uses
+    /// the other fields for what the agent tells about itself.
     pub peers: Vec<Record>,
 }
 
@@ -196,6 +197,16 @@ impl Record {
     /// Whether the newest boot that it knows is barred.
     pub const fn is_barred(&self) -> bool {
         self.bar > 0 && self.bar >= self.boot
+    }
+
+    /// Puts into the own record of an agent that is not barred for how long it has heard enough peers for a lease.
+    pub(crate) fn tell_company(&mut self, time: Duration) {
+        self.boot_known_secs = u32::try_from(time.min(MAX_AGE).as_secs()).ok();
+    }
+
+    /// Reads that from an agent's own record. An older agent tells nothing.
+    pub(crate) fn told_company(&self) -> Option<Duration> {
+        self.boot_known_secs.filter(|_| self.bar == 0).map(|secs| Duration::from_secs(secs.into()))
     }
 
     /// Puts `reboot` into the unused fields `bar` and `boot_known_secs` of an agent's record of its own seat.

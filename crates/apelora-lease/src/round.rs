@@ -171,6 +171,19 @@ impl Round {
         self.members().enumerate().filter_map(renewal).min()
     }
 
+    /// Whether the member has fallen silent in a network that had worked for `calm`, and has worked ever since.
+    ///
+    /// An agent that is still heard shows nothing, because the cluster's network may have failed beside a second one.
+    pub fn has_failed_alone(&self, member: &str, calm: Duration) -> bool {
+        let Some(seat) = self.seat(member) else { return false };
+        let has_witnessed = |(from, (_, report)): &(usize, (&str, Option<&Report>))| {
+            report.is_some_and(|it| it.peers[*from].told_company() >= Some(it.peers[seat].promised() + calm))
+        };
+        self.report(member).is_none()
+            && self.records(member).all(|(_, record)| record.promised() >= SILENCE)
+            && self.members().enumerate().filter(has_witnessed).count() >= self.majority()
+    }
+
     /// Whether the member's own agent says that it has no valve, although its peers may take it for armed.
     pub fn lacks_valve(&self, member: &str) -> bool {
         self.report(member).is_some_and(|report| match report.valve {

@@ -117,6 +117,10 @@ impl Supervisor {
         }
         self.note_outage_of_agents(began, round.as_ref());
         if let Some(round) = &round {
+            // The agents have also seen the time in which no worker led, or the cluster did not answer.
+            for (member, tracked) in &mut self.tracker.members {
+                tracked.late_until.take_if(|_| round.has_failed_alone(member.as_str(), LATE_PORT_TIME));
+            }
             self.note_signs_of_round(began, round);
             self.remember_silent_agents(began, round);
         }

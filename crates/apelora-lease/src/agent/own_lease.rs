@@ -104,6 +104,9 @@ impl Agent {
         if !could_release {
             self.deaf_at = now;
         }
+        if self.heard(now, SILENCE, |_| true) < peers_for_lease(members) {
+            self.alone_at = now;
+        }
         // When a link comes back, the peers' answers arrive one after the other.
         let has_heard_all = is_deserted || is_doubted || now >= self.deaf_at + 2 * ASK_INTERVAL;
         let is_wanted = self.stored.is_wished_armed

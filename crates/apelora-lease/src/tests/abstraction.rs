@@ -11,7 +11,7 @@ impl Agent {
     /// Only the promises to `watched` matter.
     pub(crate) fn forget_policy(&mut self, now: Time, watched: Seat) {
         (self.started_at, self.arm_from, self.ask_at) = (now, Time::ZERO, Time::ZERO);
-        self.deaf_at = Time::ZERO;
+        (self.deaf_at, self.alone_at) = (Time::ZERO, Time::ZERO);
         (self.hindrance, self.is_disk_broken, self.is_refused, self.wished) = (None, false, false, None);
         self.barred_at = self.barred_at.and(Some(now));
         for (seat, peer) in (0..).zip(&mut self.peers) {

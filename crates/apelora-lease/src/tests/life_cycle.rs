@@ -445,3 +445,23 @@ fn an_older_agent_is_taken_to_reboot_in_spite_of_a_lock() {
     round.add(0, report);
     assert_eq!(round.reboot("m0"), Some(Reboot::Within(BARRED_REBOOT)));
 }
+
+#[test]
+fn the_agents_tell_the_failure_of_one_member_from_that_of_the_network() {
+    for (outage, pause, is_alone) in
+        [(0, 0, true), (5, 0, true), (15, 0, false), (15, 20, false), (15, 70, true)]
+    {
+        let mut cluster = Cluster::armed(3, 0);
+        let has_failed_alone =
+            |cluster: &mut Cluster| cluster.round(1, &Orders::default()).has_failed_alone("m0", secs(60));
+        cluster.run(70);
+        assert!(!has_failed_alone(&mut cluster));
+        cluster.cut(|_, _| true);
+        cluster.run(outage);
+        cluster.heal();
+        cluster.run(pause);
+        cluster.cut(|a, b| a == 0 || b == 0);
+        cluster.run(100);
+        assert_eq!(has_failed_alone(&mut cluster), is_alone, "{pause} s after an outage of {outage} s");
+    }
+}

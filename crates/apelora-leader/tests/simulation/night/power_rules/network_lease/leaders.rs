@@ -105,3 +105,32 @@ fn a_peer_that_has_missed_the_bar_gets_it_with_a_new_permit() {
         it.wait(10);
     });
 }
+
+#[test]
+fn a_slow_election_is_not_taken_for_an_outage_of_the_network() {
+    for election in [Fault::NoWorker(70_000), Fault::MuteCluster(70_000)] {
+        play_armed(no_bmc, |it| {
+            it.wait(130);
+            it.fault(Fault::PowerLoss { with_bmc: true });
+            it.fault(election);
+            it.within(70 + 60, |it| it.bars() == 1);
+            it.within(RESTARTED_IN, Incident::acts_elsewhere);
+        });
+    }
+}
+
+#[test]
+fn a_port_may_be_late_after_an_outage_of_all_networks_or_of_the_clusters_alone() {
+    for has_second_network in [false, true] {
+        play_armed(no_bmc, |it| {
+            it.set_second_network(has_second_network);
+            it.wait(130);
+            it.fault(Fault::Partition(Partition::ClusterAndWorkers));
+            it.fault(Fault::NoWorker(70_000));
+            if !has_second_network {
+                it.lease_fault(LeaseFault::NetworkDown(65_000));
+            }
+            it.during(70 + 110, |it| it.bars() == 0);
+        });
+    }
+}
