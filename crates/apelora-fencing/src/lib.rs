@@ -24,6 +24,7 @@ pub mod condition;
 pub mod decide;
 pub mod decision_input;
 pub mod dry_run;
+pub mod evacuation;
 pub mod forecast;
 pub mod foreign_text;
 pub mod guard;

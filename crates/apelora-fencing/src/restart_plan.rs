@@ -73,6 +73,8 @@ pub struct Instance {
     pub awaits_start: bool,
     /// Whether the instance has a saved memory image. A start without it would delete the image.
     pub stateful: bool,
+    /// Whether a stop would be final: the instance is ephemeral, or Incus refuses to start it.
+    pub is_stop_final: bool,
     /// The instance's `cluster.evacuate` setting.
     pub evacuate: Evacuate,
     /// The cluster group that the instance was created in (`volatile.cluster.group`).
@@ -113,6 +115,7 @@ impl Instance {
             is_running: true,
             awaits_start: false,
             stateful: false,
+            is_stop_final: false,
             evacuate: Evacuate::Auto,
             group: None,
             placement_group: None,
@@ -460,6 +463,12 @@ impl<'a> Targets<'a> {
             *(if fits(middle * PRECISION) { &mut enough } else { &mut too_much }) = middle;
         }
         Some(enough * PRECISION)
+    }
+
+    /// Returns the members that may take `instance`, whatever their free memory.
+    pub(crate) fn allowed_for(&self, instance: &Instance) -> BTreeSet<MemberName> {
+        let candidates = self.candidates(&[&instance.into()]).unwrap_or_default();
+        candidates.into_iter().map(|index| self.members[index].member.clone()).collect()
     }
 
     /// Returns the indices of the members that may take all of `requests`, whatever their free memory.

@@ -1,5 +1,6 @@
 //! The Incus client.
 
+pub(crate) mod planned_work;
 pub(crate) mod trust;
 
 use std::sync::Arc;

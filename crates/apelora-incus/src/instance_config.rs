@@ -43,6 +43,8 @@ pub struct InstanceConfig {
     pub migration_stateful: bool,
     /// `cluster.evacuate` as reported by Incus. The value is `None` if it is not set.
     pub evacuate: Option<String>,
+    /// `volatile.evacuate.origin`: the member that an evacuation has taken the instance from.
+    pub evacuated_from: Option<String>,
     /// `volatile.last_state.power` as reported by Incus. The value is `RUNNING` if the instance was running.
     pub last_power: Option<String>,
     /// `limits.memory` as reported by Incus. See [`memory_bytes`](Self::memory_bytes).
@@ -265,6 +267,8 @@ struct Settings {
     start_protected: Option<String>,
     #[serde(rename = "volatile.cluster.group")]
     cluster_group: Option<String>,
+    #[serde(rename = "volatile.evacuate.origin")]
+    evacuated_from: Option<String>,
     #[serde(rename = "volatile.last_state.power")]
     last_power: Option<String>,
 }
@@ -312,6 +316,7 @@ impl RawConfig {
             stateful: self.stateful.unwrap_or(false),
             migration_stateful: is_true(settings.migration_stateful.as_deref()),
             evacuate: non_empty(settings.evacuate),
+            evacuated_from: non_empty(settings.evacuated_from),
             last_power: non_empty(settings.last_power),
             memory: non_empty(settings.memory),
             has_raw_config: raw.iter().flatten().any(|text| !text.is_empty()),

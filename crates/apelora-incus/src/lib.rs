@@ -27,6 +27,8 @@
 //! | [`Client::keep_wanted`] | `PATCH /1.0/instances/{name}?project={project}` with `volatile.last_state.power` | 1 MiB |
 //! | [`Client::set_cluster_group`] | the same with `volatile.cluster.group` | 1 MiB |
 //! | [`Client::evacuate`], [`Client::restore`] | `POST /1.0/cluster/members/{name}/state` with `evacuate`, `restore` | 1 MiB |
+//! | [`Client::is_evacuating_or_restoring`] | `GET /1.0/operations?recursion=1&all-projects=true` | 8 MiB |
+//! | [`Client::close_target`], [`Client::reopen_target`] | `GET` and `PUT /1.0/cluster/members/{name}` with `scheduler.instance`, `user.apelora.*` | 1 MiB |
 //! | [`Client::trust_certificate`], [`Client::redeem_token`] | `POST /1.0/certificates` | 1 MiB |
 //! | [`Client::trusted_clients`] | `GET /1.0/certificates?recursion=1` | 8 MiB |
 //! | [`Client::distrust_certificate`] | `DELETE /1.0/certificates/{fingerprint}` | 1 MiB |
@@ -34,7 +36,7 @@
 //! | [`Client::wait`] | `GET {operation}/wait?timeout={seconds}`, `GET {operation}` | 1 MiB |
 //!
 //! The client cannot send other requests: it kills nothing, deletes nothing but a trusted certificate, and sets no other
-//! key. Apelora evacuates or restores a member, stops or live-migrates an instance, and adds or removes a certificate only
+//! key. Apelora evacuates, restores or closes a member, stops or live-migrates an instance, and adds or removes a certificate only
 //! at an operator's request; `clippy.toml` forbids these calls elsewhere.
 //!
 //! In the recordings, an instance adds about 2 KB to the instance list. The limit of 64 MiB therefore fits

@@ -34,8 +34,13 @@ pub struct Member {
     #[serde(skip)]
     pub groups: Vec<String>,
     /// `scheduler.instance`: `all`, `manual` or `group`. The value is `None` if it is not set or cannot be read.
+    ///
+    /// This is the owner's value, also while the member is [closed](Self::closed_for).
     #[serde(skip)]
     pub scheduler: Option<String>,
+    /// The member for whose evacuation [`Client::close_target`](crate::Client::close_target) has closed this one.
+    #[serde(skip)]
+    pub closed_for: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -52,6 +57,10 @@ struct RawScheduler {
 struct SchedulerSetting {
     #[serde(rename = "scheduler.instance")]
     value: String,
+    #[serde(rename = "user.apelora.closed_for")]
+    closed_for: Option<String>,
+    #[serde(rename = "user.apelora.scheduler")]
+    earlier: Option<String>,
 }
 
 impl Member {
@@ -65,8 +74,12 @@ impl Member {
         }
         let groups = parse_object::<RawGroups>(entry, path).map(|raw| raw.groups).unwrap_or_default();
         let groups = groups.iter().filter_map(|group| serde_json::from_str(group.get()).ok()).collect();
-        let scheduler = parse_object::<RawScheduler>(entry, path).ok().map(|raw| raw.config.0.value);
-        Ok(Self { groups, scheduler: scheduler.filter(|value| !value.is_empty()), ..member })
+        let (scheduler, closed_for) = match parse_object::<RawScheduler>(entry, path).map(|raw| raw.config.0)
+        {
+            Ok(it) if it.value == "manual" && it.closed_for.is_some() => (it.earlier, it.closed_for),
+            setting => (setting.ok().map(|it| it.value), None),
+        };
+        Ok(Self { groups, closed_for, scheduler: scheduler.filter(|value| !value.is_empty()), ..member })
     }
 
     /// The architectures of the instances that Incus places on this member, its own first.

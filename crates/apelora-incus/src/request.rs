@@ -5,6 +5,7 @@ use apelora_http::{Method, Request};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 
+use crate::client::planned_work::MemberSettings;
 use crate::error::{NameProblem, Problem};
 use crate::operation::OperationId;
 
@@ -25,6 +26,8 @@ pub(crate) enum ApiRequest<'a> {
     Server,
     Members,
     MemberState { member: &'a str },
+    Member { member: &'a str },
+    SetMember { member: &'a str, settings: &'a MemberSettings },
     Hardware { member: &'a str },
     Instances,
     Instance { project: &'a str, name: &'a str },
@@ -46,6 +49,7 @@ pub(crate) enum ApiRequest<'a> {
     Distrust { fingerprint: &'a str },
     Redeem { field: &'a str, token: &'a str },
     RedeemIdentity { token: &'a str },
+    Operations,
     Operation(&'a OperationId),
     Wait { operation: &'a OperationId, seconds: u64 },
 }
@@ -55,7 +59,7 @@ impl ApiRequest<'_> {
         match self {
             Self::Move { .. } | Self::Evacuate { .. } | Self::Restore { .. } => Method::Post,
             Self::Trust { .. } | Self::Redeem { .. } | Self::RedeemIdentity { .. } => Method::Post,
-            Self::Start { .. } | Self::Stop { .. } => Method::Put,
+            Self::Start { .. } | Self::Stop { .. } | Self::SetMember { .. } => Method::Put,
             Self::SetKey { .. } => Method::Patch,
             Self::Distrust { .. } => Method::Delete,
             _ => Method::Get,
@@ -80,6 +84,7 @@ impl ApiRequest<'_> {
             | Self::Interface { .. }
             | Self::Trusted
             | Self::Projects
+            | Self::Operations
             | Self::PlacementGroup { .. }
             | Self::Hardware { .. } => 8 * MIB,
             _ => MIB,
@@ -117,6 +122,7 @@ impl ApiRequest<'_> {
             Self::SetKey { description, key, value, .. } => {
                 json!({"description": description, "config": {key: value}}).to_string()
             }
+            Self::SetMember { settings, .. } => json!(settings).to_string(),
             Self::Evacuate { .. } => r#"{"action":"evacuate"}"#.to_owned(),
             Self::Restore { .. } => r#"{"action":"restore"}"#.to_owned(),
             Self::Trust { name, certificate } => {
@@ -134,6 +140,7 @@ impl ApiRequest<'_> {
             Self::MemberState { member } | Self::Evacuate { member } | Self::Restore { member } => {
                 check_name("member", member)
             }
+            Self::Member { member } | Self::SetMember { member, .. } => check_name("member", member),
             Self::Hardware { member } => check_name(TARGET, member),
             Self::Distrust { fingerprint } => check_name("certificate", fingerprint),
             Self::Pools { project: Some(project) } => check_name("project", project),
@@ -174,6 +181,10 @@ impl ApiRequest<'_> {
             Self::MemberState { member } | Self::Evacuate { member } | Self::Restore { member } => {
                 format!("/1.0/cluster/members/{}/state", encode(member))
             }
+            Self::Member { member } | Self::SetMember { member, .. } => {
+                format!("/1.0/cluster/members/{}", encode(member))
+            }
+            Self::Operations => "/1.0/operations?recursion=1&all-projects=true".to_owned(),
             Self::Hardware { member } => format!("/1.0/resources?target={}", encode(member)),
             Self::Instances => "/1.0/instances?recursion=1&all-projects=true".to_owned(),
             Self::Instance { project, name } | Self::SetKey { project, name, .. } => {

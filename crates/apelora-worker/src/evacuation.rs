@@ -3,17 +3,21 @@
 //! These operations run only at an operator's request. The worker itself never evacuates or restores a
 //! member.
 
+mod reading;
+
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
-use apelora_fencing::{MemberName, Product};
+use apelora_fencing::evacuation::Survey;
 use apelora_http::Endpoint;
 use apelora_incus::{Client, IncusError, Member, OperationOutcome, RefusalKind, View};
 use futures_util::future::{BoxFuture, FutureExt as _, select_ok};
 use tokio::time::Instant;
 
-use crate::cluster_view::product;
 use crate::config::{ClusterAccess, IncusConfig, WorkerError};
+use crate::restricted::or_hidden;
 
 /// Time limit for reading the member list.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(7);
@@ -68,6 +72,14 @@ pub enum EvacuationError {
     /// The member is down, or is in the middle of a status change.
     #[error("the cluster says that {0} is {1}: wait until it says Online or Evacuated, and repeat this")]
     Status(MemberName, String),
+    /// An earlier request has not ended.
+    #[error("the cluster is still evacuating or restoring {0}: wait until that has ended, and repeat this")]
+    Busy(MemberName),
+    /// An instance cannot be identified, so it may be one of the member's.
+    #[error(
+        "the cluster lists an unreadable instance ({0}): look with `incus list --all-projects` (LXD: `lxc`)"
+    )]
+    Unreadable(String),
     /// The member counts as evacuated, but still runs instances.
     #[error(
         "{0} is Evacuated, and these instances on it are not stopped: {1}. Wait, or stop them, and repeat this. If an \
@@ -91,37 +103,95 @@ pub enum EvacuationError {
 
 /// Checks that a member runs, before it is locked for an evacuation. Changes nothing.
 ///
-/// Returns the program that runs the cluster, and the members to which it may move the instances. An evacuated member
-/// needs no check and has none.
+/// Returns what the evacuation would meet. An evacuated member need not run.
 ///
 /// # Errors
 /// Fails with [`EvacuationError::Silent`] if the member does not answer, and if the cluster cannot be asked.
 pub fn check_before_lock<'a>(
     incus: &'a IncusConfig,
     member: &'a MemberName,
-) -> BoxFuture<'a, Result<(Product, Vec<MemberName>), EvacuationError>> {
+) -> BoxFuture<'a, Result<Survey, EvacuationError>> {
     Box::pin(async move {
         let access = incus.access()?;
-        let (client, View { server, members }) = read_members(&access, Instant::now() + VIEW_TIMEOUT).await?;
-        let listed = find(&members, member)?;
+        let (client, view) = read_members(&access, Instant::now() + VIEW_TIMEOUT).await?;
+        let listed = find(&view.members, member)?;
         let is_running = match ListedStatus::from_name(&listed.status) {
             ListedStatus::Offline => false,
             ListedStatus::Online | ListedStatus::Blocked => answers(&access, &client, listed).await,
-            _ => return Ok((product(&server), Vec::new())),
+            _ => true,
         };
         if !is_running {
             return Err(EvacuationError::Silent(member.clone()));
         }
-        let is_target = |other: &&Member| {
-            other.name != listed.name
-                && ListedStatus::from_name(&other.status).is_alive()
-                && other.scheduler.as_deref() != Some("manual")
-        };
-        Ok((
-            product(&server),
-            members.iter().filter(is_target).map(|other| other.name.as_str().into()).collect(),
-        ))
+        reading::survey(&client, &view, listed).await
     })
+}
+
+/// Reads the members and the instances.
+///
+/// # Errors
+/// Fails if the cluster cannot be asked, or has no such member.
+pub fn survey<'a>(
+    incus: &'a IncusConfig,
+    member: &'a MemberName,
+) -> BoxFuture<'a, Result<Survey, EvacuationError>> {
+    Box::pin(async move {
+        let (client, view) = read_members(&incus.access()?, Instant::now() + VIEW_TIMEOUT).await?;
+        reading::survey(&client, &view, find(&view.members, member)?).await
+    })
+}
+
+/// Keeps the evacuation of `member` away from `targets`, until [`settle`] is called.
+///
+/// # Errors
+/// Fails at the first target that the cluster does not change.
+pub fn close_targets<'a>(
+    incus: &'a IncusConfig,
+    member: &'a MemberName,
+    targets: &'a BTreeSet<MemberName>,
+) -> BoxFuture<'a, Result<(), EvacuationError>> {
+    Box::pin(async move {
+        let (client, _) = read_members(&incus.access()?, Instant::now() + VIEW_TIMEOUT).await?;
+        for target in targets {
+            #[expect(
+                clippy::disallowed_methods,
+                reason = "a person asked for the evacuation; this is the one place"
+            )]
+            client.close_target(target.as_str(), member.as_str(), Instant::now() + ACCEPT_TIMEOUT).await?;
+        }
+        Ok(())
+    })
+}
+
+/// Checks that no evacuation or restore of `member` runs, and then undoes [`close_targets`], whoever called that.
+///
+/// # Errors
+/// Fails with [`EvacuationError::Busy`] if one runs, and if the cluster cannot be asked.
+pub fn settle<'a>(
+    incus: &'a IncusConfig,
+    member: &'a MemberName,
+) -> BoxFuture<'a, Result<(), EvacuationError>> {
+    Box::pin(async move {
+        let (client, View { members, .. }) =
+            read_members(&incus.access()?, Instant::now() + VIEW_TIMEOUT).await?;
+        check_idle(&client, member, &find(&members, member)?.status).await?;
+        for closed in members.iter().filter(|other| other.closed_for.as_deref() == Some(member.as_str())) {
+            client.reopen_target(&closed.name, member.as_str(), Instant::now() + ACCEPT_TIMEOUT).await?;
+        }
+        Ok(())
+    })
+}
+
+/// Fails if an evacuation or a restore of `member` runs.
+async fn check_idle(client: &Client, member: &MemberName, status: &str) -> Result<(), EvacuationError> {
+    let is_busy = match ListedStatus::from_name(status) {
+        ListedStatus::Moved(EvacuationStatus::Evacuating | EvacuationStatus::Restoring) => true,
+        ListedStatus::Offline => false,
+        _ => or_hidden(
+            client.is_evacuating_or_restoring(member.as_str(), Instant::now() + INSTANCES_TIMEOUT).await,
+        )?,
+    };
+    if is_busy { Err(EvacuationError::Busy(member.clone())) } else { Ok(()) }
 }
 
 /// Whether a member's daemon answers at its own address, or else through the cluster.
@@ -184,6 +254,9 @@ async fn apply(
         ListedStatus::Moved(EvacuationStatus::Evacuated) => true,
         _ => return Err(EvacuationError::Status(member.clone(), status.to_owned())),
     };
+    if is_evacuated {
+        check_idle(client, member, status).await?;
+    }
     let needs_request = if action == Evacuation::Begin { !is_evacuated } else { is_evacuated };
     if needs_request {
         request(client, member, action, deadline).await?;

@@ -122,6 +122,19 @@ impl ClusterState {
                 let member = self.require_member(name)?;
                 Ok(Answer::sync(&self.member_json(request.member, member, now)).into())
             }
+            ("PUT", ["cluster", "members", name]) => {
+                require_unrestricted(projects.as_ref(), 403)?;
+                self.require_database(request, QueryKind::Other, now)?;
+                let (member, body) = (self.require_member(name)?, &request.call.body);
+                if body["groups"][0].is_null() {
+                    return Err(error(400, "Cluster members need to belong to at least one group"));
+                }
+                // Only the configuration can be changed here.
+                if let Some(machine) = self.machines.get_mut(member) {
+                    machine.config = serde_json::from_value(body["config"].clone()).unwrap_or_default();
+                }
+                Ok(Answer::sync(&json!({})).into())
+            }
             ("GET", ["cluster", "members", name, "state"]) => {
                 self.require_database(request, QueryKind::Other, now)?;
                 let member = self.require_member(name)?;
@@ -228,6 +241,11 @@ impl ClusterState {
                 require_unrestricted(projects.as_ref(), 403)?;
                 self.require_database(request, QueryKind::Other, now)?;
                 Ok(Answer::sync(&self.warnings_json(now)).into())
+            }
+            ("GET", ["operations"]) => {
+                let open = self.operations.iter().filter(|operation| operation.outcome.is_none());
+                let running: Value = open.map(|it| it.to_json(&self.member_name(it.location))).collect();
+                Ok(Answer::sync(&json!({ "running": running })).into())
             }
             ("GET", ["operations", id]) => {
                 let operation = self.require_operation(request, id)?;

@@ -37,8 +37,6 @@ pub(super) struct Instance {
     pub(super) runs_on: BTreeSet<usize>,
     /// The index of the machine that holds the lease on the instance's storage volume.
     pub(super) lease: Option<usize>,
-    /// Whether an evacuation stopped it.
-    pub(super) evacuated: bool,
     /// Whether a stateful stop has saved its memory.
     pub(super) saved_state: bool,
     pub(super) fault: Option<InstanceFault>,
@@ -55,7 +53,6 @@ impl Instance {
             was_running: false,
             runs_on: BTreeSet::new(),
             lease: None,
-            evacuated: false,
             saved_state: plan.saved_state,
             fault: None,
             created,

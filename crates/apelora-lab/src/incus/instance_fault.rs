@@ -11,7 +11,7 @@ pub enum InstanceFault {
     NoConfig,
     /// The fields of this JSON object replace those of its description. Any other value replaces all of it.
     Reports(Value),
-    /// Its moves are accepted, and do not end while the fault lasts.
+    /// Its moves, and evacuations of its member, are accepted, and do not end while the fault lasts.
     MoveHangs,
     /// Its starts are accepted, and do not end while the fault lasts.
     StartHangs,

@@ -12,6 +12,8 @@ use crate::stable_ids::{uuid, uuid_text};
 
 /// How long a finished operation can still be queried.
 const RETENTION: i64 = 5 * SECOND;
+/// The key that names the member from which an evacuation has taken an instance.
+const ORIGIN: &str = "volatile.evacuate.origin";
 
 /// The action of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -158,7 +160,7 @@ impl ClusterState {
         let Some(operation) = self.operations.get(index) else { return };
         let (action, location) = (operation.action.clone(), operation.location);
         let frozen = self.machines.get(location).is_some_and(|machine| !machine.is_serving());
-        if frozen || self.hangs(&action) {
+        if frozen || self.hangs(&action, location) {
             // The operation resumes when its machine resumes, or when the instance's fault ends.
             if let Some(operation) = self.operations.get_mut(index) {
                 operation.ends_at = at + SECOND;
@@ -174,7 +176,7 @@ impl ClusterState {
             OperationKind::Stop { instance, stateful } => {
                 (self.stop(at, &instance, location, stateful), None)
             }
-            OperationKind::Evacuate { migrate } => (Ok(()), self.evacuate(at, location, migrate)),
+            OperationKind::Evacuate { migrate } => self.evacuate(at, location, migrate),
             OperationKind::Restore => (Ok(()), self.restore(at, location)),
         };
         if let Some(operation) = self.operations.get_mut(index) {
@@ -185,15 +187,19 @@ impl ClusterState {
     }
 
     /// Whether a fault of its instance keeps an operation from ending.
-    fn hangs(&self, action: &OperationKind) -> bool {
+    fn hangs(&self, action: &OperationKind, member: usize) -> bool {
         let (name, fault) = match action {
             OperationKind::Move { instance, .. } | OperationKind::LiveMove { instance, .. } => {
                 (instance, InstanceFault::MoveHangs)
             }
             OperationKind::Start { instance, .. } => (instance, InstanceFault::StartHangs),
-            OperationKind::Stop { .. } | OperationKind::Evacuate { .. } | OperationKind::Restore => {
-                return false;
+            OperationKind::Evacuate { .. } => {
+                return self
+                    .instances
+                    .iter()
+                    .any(|it| it.location == member && it.fault == Some(InstanceFault::MoveHangs));
             }
+            OperationKind::Stop { .. } | OperationKind::Restore => return false,
         };
         self.instance(name).is_some_and(|instance| instance.fault.as_ref() == Some(&fault))
     }
@@ -297,59 +303,86 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Stops the instances of `member`, and returns the operation's last progress message.
+    /// Stops the instances of `member`, and returns the result with the operation's last progress message.
     ///
-    /// If `migrate` is set, the instances that can move are then started on other members.
-    fn evacuate(&mut self, at: UnixNanos, member: usize, migrate: bool) -> Option<String> {
-        let running =
-            self.instance_names(|instance| instance.location == member && instance.runs_on.contains(&member));
-        let mut progress = None;
-        for name in running {
-            let Some(position) = self.instance_index(&name) else { continue };
-            self.stop_instance(at, position, member);
-            progress = Some(format!("Stopping {:?} in project {:?}", name.name, name.project));
-            let Some(position) = self.instance_index(&name) else { continue };
-            let movable = self.instances.get(position).is_some_and(|instance| {
-                let stays = instance.plan.evacuate.as_deref().is_some_and(|mode| mode.contains("stop"));
-                self.is_shared(&instance.plan.pool) && !instance.plan.local_device && !stays
-            });
-            let target = (0..self.machines.len()).find(|other| {
-                *other != member
-                    && self.machines.get(*other).is_some_and(|machine| {
-                        machine.is_connected() && matches!(machine.status.as_deref(), None | Some("Blocked"))
-                    })
-            });
-            if let Some(instance) = self.instances.get_mut(position) {
-                instance.evacuated = true;
-                instance.was_running = true;
+    /// If `migrate` is set, the instances that can move are then started on other members. Unlike Incus, it copies
+    /// no local disk, and goes on after a failed start.
+    fn evacuate(&mut self, at: UnixNanos, member: usize, migrate: bool) -> (OperationResult, Option<String>) {
+        let target = self.machines.iter().position(|machine| {
+            machine.is_connected()
+                && matches!(machine.status.as_deref(), None | Some("Blocked"))
+                && machine.config.get("scheduler.instance").is_none_or(|value| value == "all")
+        });
+        let (origin, mut progress) = (self.member_name(member), None);
+        for name in self.instance_names(|instance| instance.location == member) {
+            let was_running = self.stop_for_evacuation(at, &name);
+            if was_running {
+                progress = Some(format!("Stopping {:?} in project {:?}", name.name, name.project));
             }
-            if let Some(target) = target.filter(|_| migrate && movable) {
-                if self.move_instance(at, &name, target).is_ok() {
-                    drop(self.start(at, &name, target, false));
+            let Some(instance) = self.instance(&name) else { continue };
+            let stays = match instance.plan.evacuate.as_deref() {
+                None | Some("auto") => instance.plan.local_device,
+                Some(mode) => mode.contains("stop"),
+            };
+            let Some(target) = target.filter(|_| migrate && !stays && self.is_shared(&instance.plan.pool))
+            else {
+                continue;
+            };
+            if let Err(refusal) = self.check_target(instance, target, false) {
+                // LXD 6.9 leaves the member evacuated.
+                if !self.plan.is_lxd {
+                    self.set_status(member, None);
                 }
-                let target = self.member_name(target);
-                progress =
-                    Some(format!("Migrating {:?} in project {:?} to {target:?}", name.name, name.project));
+                let error = refusal.body["error"].as_str().unwrap_or_default().to_owned();
+                return (Err(OperationFailure { code: 500, error }), progress);
             }
+            let starts = was_running || instance.starts_at_boot();
+            if let Some(instance) = self.instance_mut(&name) {
+                instance.plan.config.entry(ORIGIN.to_owned()).or_insert_with(|| origin.clone());
+            }
+            if self.move_instance(at, &name, target).is_ok() && starts {
+                drop(self.start(at, &name, target, false));
+            }
+            let target = self.member_name(target);
+            progress = Some(format!("Migrating {:?} in project {:?} to {target:?}", name.name, name.project));
+        }
+        (Ok(()), progress)
+    }
+
+    /// Restores an evacuated member: moves its instances back, and starts those that ran.
+    fn restore(&mut self, at: UnixNanos, member: usize) -> Option<String> {
+        self.set_status(member, None);
+        let origin = self.member_name(member);
+        let can_return = |instance: &Instance| {
+            instance.plan.config.get(ORIGIN) == Some(&origin)
+                && self.machines.get(instance.location).is_some_and(Machine::is_connected)
+        };
+        for name in self.instance_names(can_return) {
+            self.stop_for_evacuation(at, &name);
+            if let Some(instance) = self.instance_mut(&name) {
+                instance.plan.config.remove(ORIGIN);
+            }
+            drop(self.move_instance(at, &name, member));
+        }
+        let mut progress = None;
+        for name in self.instance_names(|instance| instance.was_running && instance.location == member) {
+            progress = Some(format!("Starting {:?} in project {:?}", name.name, name.project));
+            drop(self.start(at, &name, member, false));
         }
         progress
     }
 
-    /// Restores an evacuated member, and restarts the instances that were stopped there during the
-    /// evacuation.
-    fn restore(&mut self, at: UnixNanos, member: usize) -> Option<String> {
-        self.set_status(member, None);
-        let stopped = self.instance_names(|instance| instance.evacuated && instance.location == member);
-        let mut progress = None;
-        for name in stopped {
-            progress = Some(format!("Starting {:?} in project {:?}", name.name, name.project));
-            drop(self.start(at, &name, member, false));
-            if let Some(instance) =
-                self.instance_index(&name).and_then(|position| self.instances.get_mut(position))
-            {
-                instance.evacuated = false;
-            }
+    /// Stops an instance, and keeps its last power state. Returns whether it ran.
+    fn stop_for_evacuation(&mut self, at: UnixNanos, name: &InstanceName) -> bool {
+        let location = self.instance(name).map(|instance| instance.location);
+        let was_running = location.is_some_and(|host| self.stop(at, name, host, false).is_ok());
+        if let Some(instance) = self.instance_mut(name) {
+            instance.was_running |= was_running;
         }
-        progress
+        was_running
+    }
+
+    fn instance_mut(&mut self, name: &InstanceName) -> Option<&mut Instance> {
+        self.instances.iter_mut().find(|instance| instance.name() == *name)
     }
 }

@@ -17,6 +17,13 @@ impl Cluster {
         self.with_machine(member, |machine| drop(machine.config.insert(key.to_owned(), value.to_owned())))
     }
 
+    /// Returns the configuration of a member, as `KEY=VALUE`.
+    pub fn member_config(&self, member: &str) -> Result<Vec<String>, ClusterError> {
+        self.with_machine(member, |machine| {
+            machine.config.iter().map(|(key, value)| format!("{key}={value}")).collect()
+        })
+    }
+
     /// Sets the architecture of a member. The default is `x86_64`.
     pub fn set_architecture(&self, member: &str, architecture: &str) -> Result<(), ClusterError> {
         self.with_machine(member, |machine| architecture.clone_into(&mut machine.architecture))

@@ -3,11 +3,15 @@
 use std::time::Duration;
 
 use apelora_fencing::MemberName;
-use apelora_lab::incus::InstancePlan;
+use apelora_fencing::evacuation::Fate;
+use apelora_fencing::recovery::InstanceId;
+use apelora_fencing::restart_plan::Scheduler;
+use apelora_lab::incus::{InstancePlan, PlacementRule};
 use apelora_lab::site::{Site, SitePlan};
 use apelora_worker::IncusConfig;
 use apelora_worker::evacuation::{
-    Evacuation, EvacuationError, EvacuationOutcome, check_before_lock, evacuate,
+    Evacuation, EvacuationError, EvacuationOutcome, check_before_lock, close_targets, evacuate, settle,
+    survey,
 };
 use tokio::time::Instant;
 
@@ -103,16 +107,80 @@ async fn a_member_that_has_just_crashed_is_found_silent_before_the_cluster_notic
     let work =
         EvacuationHarness::start(|plan| plan.cluster.offline_threshold = Duration::from_secs(600)).await;
     let (cluster, s1) = (work.site.cluster(), MemberName::from("s1"));
+    let mail = InstanceId::new("default", "mail");
+    cluster.create_instance(&InstancePlan::new("default", "mail", "s1")).unwrap();
     cluster.set_member_config("s2", "scheduler.instance", "manual").unwrap();
-    assert_eq!(check_before_lock(&work.incus, &s1).await.unwrap().1, ["s3".into()]);
+    assert_eq!(
+        check_before_lock(&work.incus, &s1).await.unwrap().predict()[&mail].targets,
+        ["s3".into()].into()
+    );
     // The cluster reaches a member that this host cannot verify.
     cluster.present_other_certificate("s1").unwrap();
-    assert_eq!(check_before_lock(&work.incus, &s1).await.unwrap().1, ["s3".into()]);
+    assert_eq!(
+        check_before_lock(&work.incus, &s1).await.unwrap().predict()[&mail].targets,
+        ["s3".into()].into()
+    );
     cluster.crash("s3").unwrap();
     pace.set(10);
     let refused = check_before_lock(&work.incus, &"s3".into()).await.unwrap_err();
     assert!(matches!(refused, EvacuationError::Silent(_)), "{refused}");
     // Work on an evacuated server goes on while it is switched off.
     cluster.set_status("s3", Some("Evacuated")).unwrap();
-    assert_eq!(check_before_lock(&work.incus, &"s3".into()).await.unwrap().1, []);
+    assert!(check_before_lock(&work.incus, &"s3".into()).await.unwrap().predict().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_failed_evacuation_on_lxd_the_advised_restore_and_a_new_one_move_the_rest() {
+    let work = EvacuationHarness::start(|plan| plan.cluster.is_lxd = true).await;
+    work.site.cluster().add_placement_rule(PlacementRule::RefuseTarget("s1".to_owned()));
+    assert!(matches!(work.run("s2", Evacuation::Begin).await, Err(EvacuationError::Failed { .. })));
+    work.site.cluster().clear_placement_rules();
+    let repeated = work.run("s2", Evacuation::Begin).await.unwrap_err().to_string();
+    assert!(
+        repeated.contains("restore s2 first, with `apelora member work stop s2 --evacuate`"),
+        "{repeated}"
+    );
+    for action in [Evacuation::End, Evacuation::Begin] {
+        assert_eq!(work.run("s2", action).await.unwrap(), EvacuationOutcome::Done);
+    }
+    assert_eq!(work.running("web"), ["s1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn devices_are_judged_as_each_program_does() {
+    for (is_lxd, seeded) in [(false, Fate::Restart), (true, Fate::StopForDevice)] {
+        let work = EvacuationHarness::start(|plan| {
+            let on_s2 = |name| InstancePlan::new("shop", name, "s2");
+            plan.cluster.is_lxd = is_lxd;
+            plan.cluster.instances.extend([
+                on_s2("bridged")
+                    .with_device("eth0", &[("type", "nic"), ("nictype", "bridged"), ("parent", "br7")]),
+                on_s2("data").with_volume("local", "data"),
+                on_s2("lost").with_device("eth0", &[("type", "nic"), ("network", "unknown")]),
+                on_s2("seeded").with_device("seed", &[("type", "disk"), ("source", "cloud-init:config")]),
+            ]);
+        })
+        .await;
+        let fates =
+            survey(&work.incus, &"s2".into()).await.unwrap().predict().into_values().map(|it| it.fate);
+        let tied = Fate::StopForDevice;
+        assert_eq!(Vec::from_iter(fates), [Fate::Copy, Fate::Restart, tied, tied, Fate::MayStop, seeded]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_target_gets_its_own_setting_back() {
+    let work = EvacuationHarness::start(|_| {}).await;
+    let (cluster, s2) = (work.site.cluster(), MemberName::from("s2"));
+    for value in ["group", "manual"] {
+        cluster.set_member_config("s1", "scheduler.instance", value).unwrap();
+        close_targets(&work.incus, &s2, &["s1".into()].into()).await.unwrap();
+        settle(&work.incus, &"s3".into()).await.unwrap();
+        assert_eq!(cluster.member_config("s1").unwrap()[0], "scheduler.instance=manual");
+        // Apelora goes by the owner's value, so a forgotten change costs no restart target.
+        let read = survey(&work.incus, &s2).await.unwrap().others.members[0].scheduler;
+        assert_eq!(read, Scheduler::from_setting(Some(value)));
+        settle(&work.incus, &s2).await.unwrap();
+        assert_eq!(cluster.member_config("s1").unwrap(), [format!("scheduler.instance={value}")]);
+    }
 }

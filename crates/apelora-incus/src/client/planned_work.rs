@@ -1,0 +1,110 @@
+//! The calls that accompany an evacuation: whether one runs, and which members it may fill.
+
+use std::collections::BTreeMap;
+
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::Client;
+use crate::error::IncusError;
+use crate::request::ApiRequest;
+
+/// The descriptions of the operations that evacuate and restore a member. The member itself runs them.
+const DESCRIPTIONS: [&str; 2] = ["Evacuating cluster member", "Restoring cluster member"];
+
+const SCHEDULER: &str = "scheduler.instance";
+/// The evacuated member for whose sake [`SCHEDULER`] was changed.
+const CLOSED_FOR: &str = "user.apelora.closed_for";
+/// The earlier value of [`SCHEDULER`], if it had one.
+const EARLIER_SCHEDULER: &str = "user.apelora.scheduler";
+
+/// The description of a member. A change must send the roles, the groups and the rest back.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct MemberSettings {
+    config: Option<BTreeMap<String, String>>,
+    #[serde(flatten)]
+    rest: BTreeMap<String, Value>,
+}
+
+/// The unfinished operations of all members.
+#[derive(Deserialize)]
+struct OpenOperations {
+    pending: Option<Vec<OpenOperation>>,
+    running: Option<Vec<OpenOperation>>,
+}
+
+#[derive(Deserialize)]
+struct OpenOperation {
+    description: String,
+    location: String,
+}
+
+impl Client {
+    /// Reads whether an evacuation or a restore of `member` is running. Only Incus 7 shows that in the status.
+    pub async fn is_evacuating_or_restoring(
+        &self,
+        member: &str,
+        deadline: Instant,
+    ) -> Result<bool, IncusError> {
+        let OpenOperations { pending, running } = self.get_object(ApiRequest::Operations, deadline).await?.0;
+        let mut open = pending.into_iter().chain(running).flatten();
+        Ok(open.any(|it| it.location == member && DESCRIPTIONS.contains(&it.description.as_str())))
+    }
+
+    /// Sets `scheduler.instance=manual` on `member`, and notes there that this is for the evacuation of `evacuated`.
+    ///
+    /// Call this only at an operator's request.
+    pub async fn close_target(
+        &self,
+        member: &str,
+        evacuated: &str,
+        deadline: Instant,
+    ) -> Result<(), IncusError> {
+        let close = |config: &mut BTreeMap<String, String>| {
+            let earlier = config.insert(SCHEDULER.to_owned(), "manual".to_owned());
+            if earlier.as_deref() != Some("manual") {
+                config.remove(EARLIER_SCHEDULER);
+                config.extend(earlier.map(|value| (EARLIER_SCHEDULER.to_owned(), value)));
+                config.insert(CLOSED_FOR.to_owned(), evacuated.to_owned());
+            }
+        };
+        self.change_member(member, close, deadline).await
+    }
+
+    /// Undoes [`Self::close_target`]. A member that is closed for another reason stays so.
+    pub async fn reopen_target(
+        &self,
+        member: &str,
+        evacuated: &str,
+        deadline: Instant,
+    ) -> Result<(), IncusError> {
+        let reopen = |config: &mut BTreeMap<String, String>| {
+            if config.get(CLOSED_FOR).is_some_and(|name| name == evacuated) {
+                config.remove(CLOSED_FOR);
+                config.remove(SCHEDULER);
+                let earlier = config.remove(EARLIER_SCHEDULER);
+                config.extend(earlier.map(|value| (SCHEDULER.to_owned(), value)));
+            }
+        };
+        self.change_member(member, reopen, deadline).await
+    }
+
+    /// Writes a member's configuration back if `change` alters it.
+    async fn change_member(
+        &self,
+        member: &str,
+        change: impl FnOnce(&mut BTreeMap<String, String>),
+        deadline: Instant,
+    ) -> Result<(), IncusError> {
+        let mut settings: MemberSettings = self.get_object(ApiRequest::Member { member }, deadline).await?.0;
+        let config = settings.config.get_or_insert_default();
+        let before = config.clone();
+        change(config);
+        if *config != before {
+            self.send::<IgnoredAny>(ApiRequest::SetMember { member, settings: &settings }, deadline).await?;
+        }
+        Ok(())
+    }
+}
