@@ -49,6 +49,7 @@ pub(crate) fn form(viewer: &Viewer, servers: &[SimulatedServer]) -> Markup {
                         }
                     }
                 }
+                p { "Type the commands of these pages into " code { "apelora demo shell" } ", which keeps them in the demo." }
             }
         }
     }

@@ -18,7 +18,7 @@ pub(crate) struct DemoArgs {
     pub(crate) network_lease: bool,
 }
 
-/// Subcommands that break or repair a server of the running demo.
+/// Subcommands for a running demo.
 #[derive(Debug, Subcommand)]
 pub(crate) enum DemoCommand {
     /// Crash a server of the running demo.
@@ -38,6 +38,14 @@ pub(crate) enum DemoCommand {
     ///
     /// With `all` in place of a name, everything is repaired.
     Heal(DemoMemberArgs),
+    /// Open a shell in which the commands that the demo prints reach only the demo.
+    ///
+    /// It ignores this host's installation and your login, and refuses `incus`, `lxc` and `systemctl`.
+    Shell {
+        /// Port of the demo's API [default: the demo that was started last]
+        #[arg(long, value_name = "PORT")]
+        demo: Option<u16>,
+    },
 }
 
 /// A member of a running demo.

@@ -19,8 +19,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::api_client;
-use super::member_work::incus_config;
+use super::cluster_settings;
 use crate::cli::MoveBackArgs;
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
@@ -55,16 +54,16 @@ pub(super) fn run(args: MoveBackArgs, environment: EnvVars) -> Result<(), Comman
             "standard input is not a terminal; see the plan with --dry-run, and carry it out with --yes",
         ));
     }
-    let incus = incus_config(common.config.config.clone(), environment.clone(), incus)?;
-    let mut cluster = MoveBack::new(&incus, member.as_str().into()).map_err(CommandError::usage)?;
-    let (client, format) = api_client::create(common, environment)?;
+    let (client, format, settings) = cluster_settings::create(common, incus, environment)?;
+    let mut cluster =
+        MoveBack::new(&settings.load(&client)?, member.as_str().into()).map_err(CommandError::usage)?;
     let runtime = single_thread_runtime()?;
     let plan = runtime.block_on(make_plan(&client, &mut cluster, &member))?;
     let mut lines = plan_lines(&plan);
     let count = plan.batches.iter().flatten().count();
     let mut summary = match count {
         0 if lines.is_empty() => format!("No recovery has taken an instance away from {member}."),
-        0 => format!("No instance has to move to {member}."),
+        0 => format!("Nothing is moved to {member}."),
         _ => format!("{} would return to {member}, in this order.", instances(count)),
     };
     let mut returned = 0;

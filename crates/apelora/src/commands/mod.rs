@@ -9,6 +9,7 @@ mod bmc_add;
 mod bmc_certificate;
 mod bmc_check;
 mod bmc_map;
+mod cluster_settings;
 mod completion;
 mod config;
 mod db;
@@ -61,6 +62,8 @@ use crate::config::EnvVars;
 
 /// Runs a command. `environment` is the complete environment of the process.
 pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), CommandError> {
+    #[cfg(feature = "demo")]
+    let environment = demo::confine(&cli.command, environment)?;
     match cli.command {
         Command::Status(args) => status::run(args, environment),
         Command::Enable(args) => switch::enable(args, environment),

@@ -83,11 +83,12 @@ impl DemoCluster {
     ///
     /// # Errors
     /// Fails if the file cannot be written.
-    pub(crate) fn write_environment(&self, folder: &Path) -> io::Result<PathBuf> {
+    pub(crate) fn write_environment(&self, folder: &Path, url: &str) -> io::Result<PathBuf> {
         let path = folder.join("worker.env");
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
         let secrets = self.secrets();
-        for (name, value) in self.environment() {
+        writeln!(file, "APELORA_ENDPOINT={url}")?;
+        for (name, value) in self.environment(folder) {
             let value = match name.to_str().and_then(|name| secrets.get(name)) {
                 Some(password) => password.as_str().into(),
                 None => value.to_string_lossy(),
@@ -98,11 +99,12 @@ impl DemoCluster {
     }
 
     /// Returns the environment variables for a worker of this cluster. Password variables are included, but
-    /// with empty values.
-    pub(crate) fn environment(&self) -> EnvVars {
+    /// with empty values. `folder` takes the place of `/`, so that no file of this host's own installation is used.
+    pub(crate) fn environment(&self, folder: &Path) -> EnvVars {
         let site = &self.site;
         let path = |path: PathBuf| path.into_os_string();
         let settings = [
+            ("APELORA_INSTALL_ROOT", folder.into()),
             ("APELORA_INCUS_URL", site.incus_urls().join(",").into()),
             ("APELORA_INCUS_CLIENT_CERT", path(site.client_cert())),
             ("APELORA_INCUS_CLIENT_KEY", path(site.client_key())),
@@ -374,7 +376,7 @@ mod tests {
         let (events, _sentences) = unbounded_channel();
         let cluster =
             DemoCluster::start(folder.path(), 7, std::time::Duration::ZERO, false, events).await.unwrap();
-        let environment = cluster.environment();
+        let environment = cluster.environment(folder.path());
         assert_eq!(cluster.secrets().len(), MEMBERS.len());
         for (name, password) in cluster.secrets() {
             let (_, value) = environment.iter().find(|(n, _)| n == name.as_str()).unwrap();

@@ -25,6 +25,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of parallel connections.
 const MAX_CONNECTIONS: usize = 8;
+/// The extension of the link beside a socket, which leads to that demo's files.
+const LINK_EXTENSION: &str = "files";
 
 /// A failure or repair that the user can apply to a member of the demo's cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -131,6 +133,13 @@ impl ControlSocket {
         Ok(Self { folder: folder.to_owned(), socket, listener })
     }
 
+    /// Tells [`locate`] where the demo keeps its files.
+    pub(crate) fn publish(&self, files: &Path) -> io::Result<()> {
+        let link = self.socket.with_extension(LINK_EXTENSION);
+        optional(fs::remove_file(&link))?;
+        std::os::unix::fs::symlink(files, link)
+    }
+
     /// Serves requests until the future is dropped.
     pub(crate) async fn serve(
         &self,
@@ -177,6 +186,7 @@ impl Drop for ControlSocket {
     fn drop(&mut self) {
         // If this fails, the next demo at this port replaces the socket.
         let _ = optional(fs::remove_file(&self.socket));
+        let _ = fs::remove_file(self.socket.with_extension(LINK_EXTENSION));
         let _ = fs::remove_dir(&self.folder);
     }
 }
@@ -188,18 +198,7 @@ pub(crate) fn send(
     port: Option<u16>,
     request: &ControlRequest,
 ) -> Result<ControlResponse, ControlError> {
-    match fs::symlink_metadata(folder) {
-        Ok(_) => check_private(folder)?,
-        Err(_) => return Err(port.map_or(ControlError::NoDemo, ControlError::NoDemoAt)),
-    }
-    let (socket, mut stream) = match port {
-        Some(port) => {
-            let socket = folder.join(format!("{port}.sock"));
-            let stream = UnixStream::connect(&socket).map_err(|_| ControlError::NoDemoAt(port))?;
-            (socket, stream)
-        }
-        None => connect_to_newest(folder)?,
-    };
+    let (socket, mut stream) = connect(folder, port)?;
     let exchange = |stream: &mut UnixStream| {
         stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
         stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
@@ -212,6 +211,23 @@ pub(crate) fn send(
     };
     let response = exchange(&mut stream).map_err(|error: io::Error| ControlError::Io(socket, error))?;
     serde_json::from_str(&response).map_err(|_| ControlError::InvalidResponse)
+}
+
+/// Returns the folder with the files of the demo that [`send`] would reach.
+pub(crate) fn locate(folder: &Path, port: Option<u16>) -> Result<PathBuf, ControlError> {
+    let (socket, _) = connect(folder, port)?;
+    fs::read_link(socket.with_extension(LINK_EXTENSION)).map_err(|error| ControlError::Io(socket, error))
+}
+
+fn connect(folder: &Path, port: Option<u16>) -> Result<(PathBuf, UnixStream), ControlError> {
+    match fs::symlink_metadata(folder) {
+        Ok(_) => check_private(folder)?,
+        Err(_) => return Err(port.map_or(ControlError::NoDemo, ControlError::NoDemoAt)),
+    }
+    let Some(port) = port else { return connect_to_newest(folder) };
+    let socket = folder.join(format!("{port}.sock"));
+    let stream = UnixStream::connect(&socket).map_err(|_| ControlError::NoDemoAt(port))?;
+    Ok((socket, stream))
 }
 
 /// Connects to the newest demo that is running.

@@ -1,6 +1,9 @@
 //! Tests `apelora demo break|hang|cut|heal` with a running demo.
 
+use std::io::Write as _;
+use std::os::unix::net::UnixListener;
 use std::path::Path;
+use std::process::Stdio;
 
 use serde_json::Value;
 
@@ -309,4 +312,53 @@ fn without_a_demo_nothing_can_be_broken() {
     assert_eq!(run_demo_command(dir.path(), &["hang", "s3", "--lose-power"]).code, 2);
     assert_eq!(run_demo_command(dir.path(), &["break"]).code, 2);
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+}
+
+#[test]
+fn printed_commands_stay_in_the_demo() {
+    let demo = Demo::start();
+    until(|| demo.get("/apelora/v1/instances").to_string().contains("web2"));
+    // This socket stands for the host's own Incus.
+    let host = folder();
+    let socket = host.path().join("unix.socket");
+    let incus = UnixListener::bind(&socket).unwrap();
+    incus.set_nonblocking(true).unwrap();
+    let (incus_url, endpoint) =
+        (format!("unix://{}", socket.display()), format!("http://{}", demo.api_address));
+    let own_incus = ("APELORA_INCUS_URL", incus_url.as_str());
+    let typed = |temporary: &Path, line: &str| {
+        let environment =
+            [own_incus, ("APELORA_ENDPOINT", &endpoint), ("TMPDIR", temporary.to_str().unwrap())];
+        run(host.path(), &environment, &Vec::from_iter(line.split(' ')))
+    };
+    for line in [
+        "member move-back s3 --dry-run",
+        "member work start s2 --reason disk --evacuate",
+        "member work stop s2",
+        "bmc check",
+    ] {
+        let output = typed(demo.temporary.path(), line);
+        assert_eq!(output.code, 0, "{line}: {output:?}");
+    }
+    for line in ["network-lease show", "host list", "config show"] {
+        assert!(typed(demo.temporary.path(), line).err.contains("talks to the demo"), "{line}");
+    }
+    // Another user does not find the demo's files.
+    assert!(typed(host.path(), "member move-back s3 --yes").err.contains("this API is a demo's"));
+
+    let mut shell = command(demo.temporary.path(), &["demo", "shell"]);
+    let mut shell = shell.envs([own_incus]).stdin(Stdio::piped()).spawn().unwrap();
+    shell
+        .stdin
+        .take()
+        .unwrap()
+        .write_all(b"apelora member move-back s3 --yes; incus --version 2>&1")
+        .unwrap();
+    let said = String::from_utf8(shell.wait_with_output().unwrap().stdout).unwrap();
+    assert!(
+        said.starts_with("No recovery has taken") && said.contains("incus would act on this host"),
+        "{said}"
+    );
+    assert!(incus.accept().is_err(), "a command has left the demo");
+    demo.stop();
 }

@@ -1,7 +1,8 @@
-//! `apelora demo break|hang|cut|heal`: requests to a running demo.
+//! `apelora demo break|hang|cut|heal|shell`: requests to a running demo.
 
 use std::ffi::OsString;
 
+use super::RunningDemo;
 use crate::cli::{DemoCommand, DemoMemberArgs};
 use crate::command_error::CommandError;
 use crate::demo::control::{ControlRequest, ControlResponse, DemoEvent, send, socket_folder};
@@ -19,6 +20,9 @@ pub(super) fn run(command: DemoCommand, environment: &[(OsString, OsString)]) ->
             (if args.with_bmc { DemoEvent::CutWithBmc } else { DemoEvent::Cut }, args.target)
         }
         DemoCommand::Heal(target) => (DemoEvent::Heal, target),
+        DemoCommand::Shell { demo } => {
+            return Err(RunningDemo::find(demo, environment)?.shell(environment.to_vec()));
+        }
     };
     let folder = socket_folder(environment, &std::env::temp_dir());
     match send(&folder, demo, &ControlRequest { event, member }).map_err(|e| CommandError::from_error(&e))? {

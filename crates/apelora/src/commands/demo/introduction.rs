@@ -45,7 +45,7 @@ fn render(
              {apelora} demo break s3 --lose-power --with-bmc\n\
              {apelora} demo heal s3\n\
              \n\
-             # The whole network fails. After 40 s all valves close. When it is back they open, and nothing was reset.\n\
+             # The whole network fails. Within 40 s all valves close. When it is back they open, and nothing was reset.\n\
              {apelora} demo cut all\n\
              {apelora} demo heal all"
         )
@@ -57,12 +57,13 @@ fn render(
          \n\
          There are sixteen nodes. Some of them are out of service, one for several reasons. Four of them, s1 to s4, are a\n\
          cluster that a worker watches. The cluster and its BMCs are simulated: three with Redfish, one with IPMI. Try these\n\
-         commands in another terminal:\n\
+         commands in another terminal. Begin there with `{apelora} demo shell`: in that shell, no command of the pages or the\n\
+         verdict reaches this host's own Incus or Apelora.\n\
          \n\
          # Which servers are protected? To see the answer change, delete s2 from {bmc_map}\n\
          {apelora} status{endpoint_flag}\n\
          \n\
-         # Crash a server. Within two minutes it is switched off, and its instances run elsewhere. Watch this terminal.\n\
+         # Crash a server. Within two minutes it is switched off, and most of its instances run elsewhere. Watch this terminal.\n\
          {apelora} demo break s3\n\
          \n\
          # What the worker sees, what it decided and why, and the audit trail.\n\
@@ -89,6 +90,7 @@ fn render(
          env $(cat {env_file}) {apelora} bmc certificate s3\n\
          \n\
          # Planned work on a server: it fails meanwhile, but is not switched off.\n\
+         {apelora} demo heal all\n\
          {apelora} member work start s2 --reason \"new disk\"{endpoint_flag}\n\
          {apelora} demo break s2\n\
          {apelora} member list{endpoint_flag}\n\

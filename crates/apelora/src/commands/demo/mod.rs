@@ -1,5 +1,6 @@
 //! `apelora demo`: runs an API server and a worker against a simulated cluster.
 
+mod confinement;
 mod control;
 mod introduction;
 
@@ -18,12 +19,13 @@ use apelora_worker::{ProviderSettings, WorkerConfig};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::watch;
 
+pub(super) use self::confinement::{RunningDemo, confine};
+use super::cluster_settings::{DEMO_DATABASE, DEMO_FOLDER_PREFIX};
 use super::{server, worker};
 use crate::cli::DemoArgs;
 use crate::command_error::CommandError;
 use crate::config::{
-    Configuration, EnvVars, LogFormat, LogSettings, Provenance, SavedLogin, ServerOptions, Sources,
-    WorkerOptions, load,
+    Configuration, EnvVars, LogFormat, LogSettings, Provenance, ServerOptions, Sources, WorkerOptions, load,
 };
 use crate::demo::control::{ControlSocket, socket_folder};
 use crate::demo::{DemoCluster, event_log, populate};
@@ -41,11 +43,10 @@ pub(super) fn run(args: DemoArgs, environment: &[(OsString, OsString)]) -> Resul
         return control::run(command, environment);
     }
     logging::init(&LogSettings { log: LOG.to_owned(), log_format: LogFormat::Text });
-    let folder = tempfile::Builder::new().prefix("apelora-demo-").tempdir()?;
+    let folder = tempfile::Builder::new().prefix(DEMO_FOLDER_PREFIX).tempdir()?;
     let socket_dir = socket_folder(environment, &std::env::temp_dir());
     let runtime = tokio::runtime::Runtime::new()?;
-    let has_login = SavedLogin::path(environment).is_some_and(|path| path.exists());
-    let result = runtime.block_on(serve(folder.path(), &args, &socket_dir, has_login));
+    let result = runtime.block_on(serve(folder.path(), &args, &socket_dir, environment));
     // A line that nobody reads must not prevent the exit.
     runtime.shutdown_timeout(Duration::from_secs(5));
     folder.close()?;
@@ -56,10 +57,10 @@ async fn serve(
     folder: &Path,
     args: &DemoArgs,
     socket_dir: &Path,
-    has_login: bool,
+    environment: &[(OsString, OsString)],
 ) -> Result<(), CommandError> {
     let stop = signals::shutdown_signal()?;
-    let url = format!("sqlite://{}", folder.join("demo.db").display());
+    let url = format!("sqlite://{}", folder.join(DEMO_DATABASE).display());
     let database = DatabaseUrl::parse(&url).map_err(|e| CommandError::from_error(&e))?;
     let store = Store::connect(&StoreConfig::new(database)).await?;
     let (failure_sender, failures) = unbounded_channel();
@@ -79,20 +80,19 @@ async fn serve(
     let (notice_sender, notices) = unbounded_channel();
     let secrets = Arc::new(EnvironmentSecrets::new(cluster.secrets().clone()));
     let worker =
-        worker::bind(worker_config(&cluster, &url)?, store.clone(), secrets, Some(notice_sender)).await?;
+        worker::bind(worker_config(&cluster, folder, &url)?, store.clone(), secrets, Some(notice_sender))
+            .await?;
 
     let url = server.url();
     let port = url.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap_or(DEFAULT_PORT);
     let control = ControlSocket::open(socket_dir, port).map_err(|e| CommandError::from_error(&e))?;
-    let env_file = cluster.write_environment(folder)?;
-    // After `apelora login`, a command without an endpoint goes to a real cluster.
-    introduction::print(
-        &url,
-        has_login || port != DEFAULT_PORT,
-        &env_file,
-        &cluster.bmc_map(),
-        args.network_lease,
-    )?;
+    let env_file = cluster.write_environment(folder, &url)?;
+    RunningDemo::prepare(folder, &url, &env_file)?;
+    control.publish(folder)?;
+    // After `apelora login` or `setup`, a command without an endpoint goes to a real cluster.
+    let is_default =
+        port == DEFAULT_PORT && RunningDemo::addressed_by(environment).is_some_and(|demo| demo.url() == url);
+    introduction::print(&url, !is_default, &env_file, &cluster.bmc_map(), args.network_lease)?;
     let trail = event_log::AuditReader::from_now(store.clone()).await;
     let printer = tokio::spawn(event_log::print_events(notices, failures, trail, system::now));
 
@@ -123,8 +123,8 @@ async fn serve(
 }
 
 /// Configures a worker for the simulated cluster, with the same settings as any other worker.
-fn worker_config(cluster: &DemoCluster, url: &str) -> Result<WorkerConfig, CommandError> {
-    let (settings, provenance) = load_settings::<WorkerOptions>(url, cluster.environment())?;
+fn worker_config(cluster: &DemoCluster, folder: &Path, url: &str) -> Result<WorkerConfig, CommandError> {
+    let (settings, provenance) = load_settings::<WorkerOptions>(url, cluster.environment(folder))?;
     let providers = ProviderSettings::default();
     let config = worker::worker_config(settings, providers, LeaseConfig::default(), false, provenance);
     // Never treat the worker's host as a cluster member, even if its name matches a simulated server.
