@@ -72,10 +72,13 @@ pub(crate) struct WorkStartArgs {
     /// shown as overdue
     #[arg(long, value_name = "TIME")]
     pub(crate) until: Option<String>,
-    /// Move the member's instances away first. Use this option on the worker's host, with the worker's
-    /// environment variables
+    /// Have the cluster move or stop the member's instances. It first shows what will happen to each. Use this option on
+    /// the worker's host, with the worker's environment variables
     #[arg(long)]
     pub(crate) evacuate: bool,
+    /// Evacuate without a question, even if that DELETES ephemeral instances
+    #[arg(long)]
+    pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) incus: Flags<IncusConfig>,
     #[command(flatten)]
@@ -96,6 +99,9 @@ pub(crate) struct WorkStopArgs {
     /// End the member's evacuation even if it was not started by `member work start`
     #[arg(long)]
     pub(crate) evacuate: bool,
+    /// Restore without a question, even if the member is held, or that DELETES ephemeral instances
+    #[arg(long)]
+    pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) incus: Flags<IncusConfig>,
     #[command(flatten)]

@@ -112,19 +112,28 @@ async fn read_nodes(client: &Client, nodes: &[String], fields: &[&str]) -> Resul
 
 /// Warns if Ironic has begun work on any of `nodes`. A power lock refuses only new requests.
 pub(super) fn warn_if_busy(client: &Client, nodes: &[String]) {
+    for work in ironic_work(client, nodes) {
+        print_message(&format!("warning: {}", printable(&work)));
+    }
+}
+
+/// Returns a sentence for each of `nodes` on which Ironic has begun work.
+pub(super) fn ironic_work(client: &Client, nodes: &[String]) -> Vec<String> {
+    let mut sentences = Vec::new();
     let fields = ["provision_state", "target_provision_state", "target_power_state"];
     for node in api_client::block_on(read_nodes(client, nodes, &fields)).unwrap_or_default() {
         let [state, target, power] = fields.map(|field| node.text(field));
         // A node keeps its target after a failure.
         let state = state.filter(|state| target.is_some() && !state.ends_with("failed") && *state != "error");
         if let Some(work) = state.or(power) {
-            print_message(&printable(&format!(
-                "warning: Ironic is at work on {} ({work}), and may still switch the server on or reset it. Wait for \
+            sentences.push(format!(
+                "Ironic is at work on {} ({work}), and may still switch the server on or reset it. Wait for \
                  that to end before you touch the server.",
                 node.text("name").or(node.text("uuid")).unwrap_or_default()
-            )));
+            ));
         }
     }
+    sentences
 }
 
 /// Warns if any of `nodes` is a cluster member without a power lock. Other entries do not prevent a

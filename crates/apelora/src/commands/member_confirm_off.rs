@@ -58,10 +58,14 @@ pub(super) fn run(args: ConfirmOffArgs, environment: EnvVars) -> Result<(), Comm
     for warning in &confirmed.warnings {
         print_message(&format!("warning: {}", printable(warning)));
     }
-    let sentence = format!(
-        "{member} now counts as off. The leading worker starts its instances on other members; `apelora member list` shows the \
-         progress."
-    );
+    let outlook = if !detail.leader.current {
+        "Nothing restarts until a worker leads and reads the cluster"
+    } else if detail.leader.dry_run == Some(true) {
+        "Nothing restarts during the dry run"
+    } else {
+        "The leading worker restarts those of its instances that other members can take"
+    };
+    let sentence = format!("{member} now counts as off. {outlook}; `apelora status` shows the progress.");
     api_client::print_result(format, &sentence, &confirmed)
 }
 

@@ -1,5 +1,8 @@
 //! Tests `apelora member work`, which sets a power lock on a member for planned work.
 
+mod evacuation;
+
+use apelora_lab::incus::InstancePlan;
 use serde_json::json;
 
 use crate::cluster::Cluster;
@@ -155,7 +158,11 @@ fn a_lock_is_ended_by_whoever_began_it_or_with_a_note() {
     assert!(refused.contains("anna keeps the server on"), "{refused}");
 
     let ended = site.ok("ben", &["member", "work", "stop", "s2", "--note", "Anna has gone home"]).out;
-    assert_eq!(ended, "Released the power lock of s2. From now on it is switched off again if it fails.\n");
+    assert_eq!(
+        ended,
+        "Released the power lock of s2. It is still held, so Apelora restarts no instance onto it: operator_hold. `apelora \
+         status` says whether it is protected.\n"
+    );
     let audit = site.ok("ben", &["audit", "list", "--actor", "ben", "--format", "json"]).json();
     let (release, refusals) = audit.as_array().unwrap().split_last().unwrap();
     assert_eq!(release["evidence"]["note"], "Anna has gone home");
@@ -274,10 +281,7 @@ fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back()
     let on_s3 = |arguments: &[&str]| run(server.dir.path(), &environment, arguments);
     let evacuate = ["member", "work", "start", "s3", "--reason", "firmware", "--evacuate"];
     let output = on_s3(&evacuate);
-    assert!(
-        output.code == 0 && output.out.ends_with("Its instances were moved away or stopped.\n"),
-        "{output:?}"
-    );
+    assert!(output.code == 0 && output.out.ends_with("Running elsewhere: web3 on s1.\n"), "{output:?}");
     let on = cluster.site.cluster().running_on("default", "web3");
     assert!(on.len() == 1 && on[0] != "s3", "{on:?}");
 
@@ -297,19 +301,16 @@ fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back()
     let joined = on_s3(&["member", "work", "start", "s3", "--reason", "cables"]);
     assert!(
         joined.out.contains("NOT alone")
-            && joined.out.ends_with("Its instances were moved away or stopped.\n"),
+            && joined.out.contains("NOT checked: its instances. It is listed as evacuated"),
         "{joined:?}"
     );
     let left = on_s3(&["member", "work", "stop", "s3"]);
-    assert!(
-        left.out.ends_with("for anna: firmware. Its instances stay away until that work ends.\n"),
-        "{left:?}"
-    );
+    assert!(left.out.ends_with("for anna: firmware. It is not restored until that work ends.\n"), "{left:?}");
     assert_eq!(cluster.site.cluster().running_on("default", "web3"), on);
     set_author("noauth");
 
     let silent = worker.err("INFO apelora_worker::notice: s2: silent for");
-    assert!(silent.contains("it stays on: locked by noauth for \"new disk\""), "{silent}");
+    assert!(silent.contains("Apelora does not switch it off: locked by noauth for \"new disk\""), "{silent}");
     let refusals =
         ["audit", "list", "--member", "s2", "--action", "cluster.member.power_off", "--format", "json"];
     until(|| server.ok(&refusals).json()[0]["reason_code"] == "held");
@@ -329,11 +330,15 @@ fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back()
     // The member is not Online, but it might only be booting.
     let stop = ["member", "work", "stop", "s2"];
     assert!(
-        server.refused(&stop).contains("s2 is not Online: without its lock, Apelora switches it off at once")
+        server
+            .refused(&stop)
+            .contains("s2 is not Online: without its lock, Apelora may switch it off at once")
     );
     let output = server.ok(&[&stop[..], &["--switch-off"]].concat()).out;
-    assert!(output.contains("so it is switched off now"), "{output}");
+    assert!(output.contains("so it may be switched off at any moment"), "{output}");
     worker.err("s2 is proven off by its power");
+    let late = server.ok(&START).out;
+    assert!(late.contains("does not stop the restart") && !late.contains("Safe"), "{late}");
     assert!(!cluster.site.cluster().has_power("s2").unwrap());
     cluster.stop(worker);
 }
@@ -360,8 +365,9 @@ fn an_evacuation_names_held_targets_and_does_not_lock_a_silent_member() {
     let node = show("s1").json()["member"]["node_uuid"].as_str().unwrap().to_owned();
     let hold = ["node", "maintenance", "add", &node, "--type", "operator_hold", "--reason", "bad fan"];
     assert_eq!(server.run(&hold).code, 0);
+    cluster.site.cluster().create_instance(&InstancePlan::new("default", "web4", "s4")).unwrap();
     let output = evacuate("s4");
-    assert!(output.code == 0 && output.out.contains("locked or held: s1, s2."), "{output:?}");
+    assert!(output.code == 0 && output.out.contains("moved to s1, which is held: bad fan"), "{output:?}");
     assert!(output.err.contains("s1 is held: bad fan"), "{output:?}");
     assert!(output.err.contains("s2 is locked: it stays on for noauth: new disk"), "{output:?}");
 
@@ -411,4 +417,18 @@ fn a_shutdown_lock_does_not_get_in_the_way_of_planned_work() {
     let stopped = site.ok("anna", &["member", "work", "stop", "s2"]).out;
     assert!(stopped.starts_with("Released the power lock of s2. It shut down cleanly"), "{stopped}");
     assert_eq!(locks(), before);
+}
+
+#[test]
+fn a_failed_or_busy_server_is_not_called_safe() {
+    let site = site_with_node();
+    for (change, objection) in [
+        ("UPDATE nodes SET target_power_state = 'power on'", "WAIT: Ironic is at work on n1"),
+        ("UPDATE apelora_member SET online = 0", "The lock does not prevent a restart"),
+    ] {
+        sql(&site.0, change);
+        let said = site.ok("anna", &START).out;
+        assert!(said.contains(objection) && !said.contains("Safe"), "{said}");
+        assert_eq!(site.ok("anna", &[&START[..], &["-f", "json"]].concat()).json()["is_safe"], false);
+    }
 }

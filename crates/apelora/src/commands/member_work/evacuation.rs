@@ -1,0 +1,213 @@
+//! `work start --evacuate`: shows what will happen, gets it approved, and has the cluster do it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use apelora_client::api::Member;
+use apelora_client::{Client, ClientError};
+use apelora_fencing::MemberName;
+use apelora_fencing::cluster_view::ListedStatus;
+use apelora_fencing::condition::MemberState;
+use apelora_fencing::evacuation::{Prediction, Survey, avoidable};
+use apelora_fencing::foreign_text::shell_quote;
+use apelora_fencing::recovery::InstanceId;
+use apelora_worker::IncusConfig;
+use apelora_worker::evacuation::{
+    Evacuation, EvacuationError, check_before_lock, close_targets, evacuate, settle, survey,
+};
+use tokio::time::Instant;
+
+use super::instance_text::{InstanceReport, forecast, label};
+use super::{Approval, EVACUATION_TIMEOUT, ask_cluster, describe_locks, holds, paragraph, warn};
+use crate::command_error::CommandError;
+use crate::commands::api_client;
+use crate::output::print_message;
+use crate::printable::printable;
+use crate::system::single_thread_runtime;
+
+/// An evacuation that has not begun.
+pub(super) struct EvacuationPlan<'a> {
+    incus: &'a IncusConfig,
+    before: Survey,
+    predictions: BTreeMap<InstanceId, Prediction>,
+    /// The lock or the holds of each possible target that has any.
+    pub(super) held: BTreeMap<MemberName, String>,
+    /// The locked targets that the evacuation is kept away from. Their holders may unplug them at any moment.
+    avoided: BTreeSet<MemberName>,
+}
+
+impl<'a> EvacuationPlan<'a> {
+    /// Reads and shows the plan, and returns it if it is approved.
+    pub(super) fn approve(
+        incus: &'a IncusConfig,
+        client: &Client,
+        member: &Member,
+        approval: Approval,
+    ) -> Result<Self, CommandError> {
+        let mut plan = Self::read(incus, client, member)?;
+        while !plan.predictions.is_empty() {
+            plan.show();
+            let endangered =
+                plan.predictions.iter().filter(|(_, it)| it.fate.may_delete()).map(|(id, _)| label(id));
+            approval
+                .require(&format!("Evacuate {}", member.name), &Vec::from_iter(endangered))
+                .map_err(|error| CommandError::Failed(format!("nothing was changed: {error}")))?;
+            if approval != Approval::Terminal {
+                break;
+            }
+            // The question may have been open for a long time.
+            let approved = std::mem::replace(&mut plan, Self::read(incus, client, member)?);
+            if approved.predictions == plan.predictions && approved.held == plan.held {
+                break;
+            }
+            print_message("The plan has changed meanwhile.");
+        }
+        Ok(plan)
+    }
+
+    fn read(incus: &'a IncusConfig, client: &Client, member: &Member) -> Result<Self, CommandError> {
+        let before = check(incus, member)?;
+        let predictions = before.predict();
+        let members = api_client::block_on(client.members())?.members;
+        let targets = predictions.values().flat_map(|it| &it.targets).collect();
+        let held = api_client::block_on(held_members(client, &members, &targets))?;
+        let is_locked = |name: &&MemberName| {
+            members.iter().any(|it| it.name == name.as_str() && !it.power_locks.is_empty())
+        };
+        let avoided = avoidable(&predictions, held.keys().filter(is_locked));
+        Ok(Self { incus, before, predictions, held, avoided })
+    }
+
+    fn show(&self) {
+        let Survey { member, product, .. } = &self.before;
+        print_message(&printable(&format!("The instances of {member}:")));
+        print_message(&paragraph(&forecast(&self.predictions)));
+        for (other, hold) in &self.held {
+            warn(&if self.avoided.contains(other) {
+                format!(
+                    "{other} {hold}. To keep instances off it, it gets scheduler.instance=manual during the evacuation."
+                )
+            } else {
+                format!(
+                    "{other} {hold}. {} knows no holds, and may move instances there. `{} cluster set {} \
+                     scheduler.instance=manual` forbids that.",
+                    product.name(),
+                    product.command(),
+                    shell_quote(other)
+                )
+            });
+        }
+    }
+
+    /// Evacuates the member. A failure says where the instances are, and how to go on.
+    pub(super) fn run(&self) -> Result<InstanceReport, CommandError> {
+        let (incus, member) = (self.incus, &self.before.member);
+        let stop = format!("apelora member work stop {}", shell_quote(printable(member.as_str())));
+        if !self.avoided.is_empty()
+            && let Err(error) = ask_cluster(close_targets(incus, member, &self.avoided))
+        {
+            warn(&format!(
+                "scheduler.instance could not be set, so instances may move to a locked server: {error}"
+            ));
+        }
+        if !self.before.is_evacuated {
+            print_message(&printable(&format!(
+                "The cluster evacuates {member}. Moving virtual machines can take minutes."
+            )));
+        }
+        let result =
+            ask_cluster(evacuate(incus, member, Evacuation::Begin, Instant::now() + EVACUATION_TIMEOUT));
+        if !self.avoided.is_empty()
+            && let Err(error) = ask_cluster(settle(incus, member))
+        {
+            warn(&format!("the locked servers keep scheduler.instance=manual until `{stop}`: {error}"));
+        }
+        let report = ask_cluster(survey(incus, member)).map(|after| InstanceReport::new(&self.before, after));
+        let error = match (result, report) {
+            (Ok(_), Ok(report)) => return Ok(report),
+            (Ok(_), Err(error)) => {
+                format!("its instances could not be checked: {error}\nRepeat this command")
+            }
+            (Err(error), Err(_)) => {
+                format!("it was not evacuated: {error}\nMend the cause, and repeat this command")
+            }
+            (Err(error), Ok(report)) => {
+                let mut lines = report.lines(|_| true);
+                lines.push(if report.after.is_evacuated {
+                    format!("It is listed as Evacuated all the same. For a new evacuation, first restore it with `{stop} --evacuate`")
+                } else {
+                    "Mend the cause, and repeat this command".to_owned()
+                });
+                format!("it was not evacuated: {error}\n{}", paragraph(&lines))
+            }
+        };
+        Err(CommandError::Failed(error))
+    }
+}
+
+/// Refuses to evacuate a silent member, whose recovery the lock would stop.
+fn check(incus: &IncusConfig, member: &Member) -> Result<Survey, CommandError> {
+    let name = MemberName::from(member.name.as_str());
+    let checked = single_thread_runtime()?.block_on(async {
+        if member.status == Some(ListedStatus::Offline) {
+            return Err(EvacuationError::Silent(name.clone()));
+        }
+        let survey = check_before_lock(incus, &name).await?;
+        // An interrupted command may have left targets closed, or its evacuation running.
+        if member.work_locks().any(|lock| lock.evacuated) {
+            settle(incus, &name).await?;
+        }
+        Ok(survey)
+    });
+    checked.map_err(|error| match error {
+        EvacuationError::Silent(_) => CommandError::escaped(format_args!(
+            "{name} does not answer, so it cannot be evacuated. Nothing was changed. {} To keep it on all the same, \
+             repeat this without --evacuate",
+            silent_outlook(member)
+        )),
+        other => CommandError::escaped(format_args!("{name} cannot be evacuated, and nothing was changed: {other}")),
+    })
+}
+
+/// Says what Apelora does about a member that does not answer.
+fn silent_outlook(member: &Member) -> String {
+    let condition = &member.condition;
+    let restart = "Apelora is about to restart its instances elsewhere";
+    match condition.state {
+        MemberState::Healthy => {
+            format!(
+                "If it is protected and stays silent, {restart}, and a lock would hold up the power-off for that."
+            )
+        }
+        MemberState::Silent if condition.will_be_switched_off => {
+            format!("{restart}, and a lock would hold up the power-off for that.")
+        }
+        MemberState::BeingSwitchedOff => {
+            format!("{restart}, and a lock would hold up the power-off for that.")
+        }
+        _ => format!(
+            "Apelora says about it: {}. `apelora status` shows whether its instances restart.",
+            condition.sentence
+        ),
+    }
+}
+
+/// Describes the lock or the holds of each of the `targets` that has any.
+pub(super) async fn held_members(
+    client: &Client,
+    members: &[Member],
+    targets: &BTreeSet<&MemberName>,
+) -> Result<BTreeMap<MemberName, String>, ClientError> {
+    let mut held = BTreeMap::new();
+    for member in members {
+        let name = MemberName::from(member.name.as_str());
+        if !targets.contains(&name) {
+            continue;
+        }
+        if let Some(locks) = describe_locks(&Vec::from_iter(&member.power_locks)) {
+            held.insert(name, format!("is locked: it {locks}"));
+        } else if let holds @ [_, ..] = holds(client, member).await?.as_slice() {
+            held.insert(name, format!("is held: {}", holds.join("; ")));
+        }
+    }
+    Ok(held)
+}

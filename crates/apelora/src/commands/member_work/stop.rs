@@ -1,0 +1,230 @@
+//! `apelora member work stop`: releases a power lock, and brings evacuated instances back.
+
+use std::collections::BTreeSet;
+
+use apelora_client::api::{Member, MemberDetail, NetworkLease, PowerLock};
+use apelora_client::{Client, ClientError};
+use apelora_fencing::MemberName;
+use apelora_fencing::condition::MemberState;
+use apelora_fencing::foreign_text::shell_quote;
+use apelora_worker::IncusConfig;
+use apelora_worker::evacuation::{self, Evacuation, EvacuationError, EvacuationOutcome, settle, survey};
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::instance_text::{InstanceReport, label};
+use super::{Approval, EVACUATION_TIMEOUT, ask_cluster, describe_locks, holds, paragraph, warn};
+use crate::cli::WorkStopArgs;
+use crate::command_error::CommandError;
+use crate::commands::{api_client, cluster_settings};
+use crate::config::EnvVars;
+use crate::output::{print, print_message};
+use crate::printable::printable;
+use crate::system::single_thread_runtime;
+
+pub(super) fn run(args: WorkStopArgs, environment: EnvVars) -> Result<(), CommandError> {
+    let WorkStopArgs { member, note, switch_off, evacuate, yes, incus, common } = args;
+    let (client, format, cluster) = cluster_settings::create(common, incus, environment)?;
+    let before = api_client::block_on(client.member(&member))?.member;
+    let (name, quoted) = (MemberName::from(member.as_str()), shell_quote(&member));
+    let locks: Vec<_> = before.work_locks().cloned().collect();
+    // The command ends the locks of one person at most, so with several holders the member stays locked.
+    let is_last_holder = locks.iter().map(|lock| &lock.asserted_by).collect::<BTreeSet<_>>().len() == 1;
+    if is_last_holder && !switch_off {
+        require_running(&before)?;
+        // A cluster that cannot be asked does not keep the lock. The restore reports that error.
+        if (evacuate || locks.iter().any(|lock| lock.evacuated))
+            && let Ok(incus) = cluster.load(&client)
+            && let Err(busy @ EvacuationError::Busy(_)) =
+                single_thread_runtime()?.block_on(settle(&incus, &name))
+        {
+            return Err(CommandError::escaped(format_args!("nothing was changed, because {busy}")));
+        }
+    }
+    let released =
+        api_client::block_on(release_locks(&client, &locks, note.as_deref().filter(|_| is_last_holder)))?;
+    let mut text = if released.is_empty() {
+        format!("{member} was not locked.")
+    } else {
+        format!("Released the power lock of {member}.")
+    };
+    // Read the member again: somebody may have begun or finished work in the meantime.
+    let (after, holds) = api_client::block_on(async {
+        let after = client.member(&member).await?;
+        holds(&client, &after.member).await.map(|holds| (after, holds))
+    })
+    .map_err(|error| {
+        CommandError::Failed(format!(
+            "{} Other locks could not be read, so nothing was restored: {error}",
+            printable(&text)
+        ))
+    })?;
+    if !holds.is_empty() {
+        text.push_str(&format!(
+            " It is still held, so Apelora restarts no instance onto it: {}.",
+            holds.join("; ")
+        ));
+    }
+    let remaining: Vec<_> = after.member.work_locks().collect();
+    let should_restore = evacuate || released.iter().any(|lock| lock.evacuated);
+    let mut result = None;
+    if let Some(others) = describe_locks(&remaining) {
+        text.push_str(&format!(" It still {others}."));
+        if should_restore && remaining.iter().all(|lock| lock.evacuated) {
+            text.push_str(" It is not restored until that work ends.");
+        } else if should_restore {
+            text.push_str(&format!(
+                " Whoever finishes last restores it with `apelora member work stop {quoted} --evacuate`."
+            ));
+        }
+    } else {
+        text.push_str(&format!(" {}", outlook(&after)));
+        if should_restore {
+            let restored =
+                cluster.load(&client).and_then(|incus| restore(&incus, &name, &holds, Approval::new(yes)));
+            result = Some(restored.map_err(|error| {
+                CommandError::Failed(format!(
+                    "{}\nIts instances were not brought back: {error}\nRepeat it with `apelora member work stop {quoted} \
+                     --evacuate`, or on a member of the cluster with `incus cluster restore {quoted}` (LXD: `lxc`)",
+                    printable(&text)
+                ))
+            })?);
+        } else if after.member.is_evacuated() {
+            text.push_str(" It is still evacuated; --evacuate brings its instances back.");
+        }
+    }
+    let (outcome, report) = result.unzip();
+    let missing = report.as_ref().map(|report| report.lines(|found| !found.is_back())).unwrap_or_default();
+    let restored = outcome == Some(EvacuationOutcome::Done);
+    text.push_str(match (outcome, missing.is_empty()) {
+        (None, _) => "",
+        (Some(EvacuationOutcome::Done), true) => " Its instances are back.",
+        (Some(EvacuationOutcome::Done), false) => {
+            " It is restored, but these instances are NOT back, and need you:"
+        }
+        (Some(EvacuationOutcome::Unchanged), true) => " It was not evacuated.",
+        (Some(EvacuationOutcome::Unchanged), false) => {
+            " It was not evacuated. So the cluster does NOT bring these back:"
+        }
+    });
+    let json = json!({
+        "member": member, "released": released.iter().map(|lock| &lock.entry_uuid).collect::<Vec<_>>(),
+        "locked": !remaining.is_empty(), "restored": restored, "other_locks": remaining, "holds": holds,
+        "instances": report.as_ref().map(InstanceReport::json),
+    });
+    print(format, &paragraph(&[&[text], missing.as_slice()].concat()), &json)?;
+    if restored && !missing.is_empty() { Err(CommandError::AlreadyReported) } else { Ok(()) }
+}
+
+/// Refuses to release the last lock of a member that may still be booting.
+fn require_running(member: &Member) -> Result<(), CommandError> {
+    let name = &member.name;
+    if member.is_offline() && !member.fenced {
+        let when = if member.is_shutting_down() {
+            "when its boot time has passed"
+        } else {
+            "at once, even while it boots"
+        };
+        return Err(CommandError::escaped(format_args!(
+            "{name} is not Online: without its lock, Apelora may switch it off {when}. Wait until `apelora member list` \
+             says that it is running, and repeat this. If it has failed and nobody works on it, add --switch-off"
+        )));
+    }
+    if member.is_evacuated() && member.condition.state == MemberState::Silent {
+        return Err(CommandError::escaped(format_args!(
+            "{name} does not answer, so its instances cannot come back yet. Wait until `apelora member list` no longer \
+             calls it silent, and repeat this. To release the lock anyway, add --switch-off"
+        )));
+    }
+    Ok(())
+}
+
+/// Says what follows for a member that nobody has locked. The leader has not judged it without the lock yet.
+fn outlook(MemberDetail { member, leader, .. }: &MemberDetail) -> String {
+    if member.is_shutting_down() {
+        return format!(
+            "It shut down cleanly, and stays on until it has had time to boot. If it hangs: `apelora member end-boot {}`.",
+            shell_quote(&member.name)
+        );
+    }
+    let sentence = if leader.dry_run == Some(true) {
+        "Apelora is in a dry run, so it is not protected."
+    } else if member.network_lease.as_ref().is_some_and(NetworkLease::is_barred) {
+        "Its boot is barred: if it has power, it may now reboot at any moment, without a shutdown."
+    } else if member.is_offline() && !member.fenced {
+        "It is not Online, so it may be switched off at any moment. `apelora status` says what happens."
+    } else {
+        "`apelora status` says whether it is protected."
+    };
+    sentence.to_owned()
+}
+
+/// Has the cluster restore `member`, and reads where its instances are then.
+fn restore(
+    incus: &IncusConfig,
+    member: &MemberName,
+    holds: &[String],
+    approval: Approval,
+) -> Result<(EvacuationOutcome, InstanceReport), CommandError> {
+    ask_cluster(settle(incus, member))?;
+    let before = ask_cluster(survey(incus, member))?;
+    if before.is_evacuated {
+        let endangered = Vec::from_iter(before.endangered_by_restore().into_iter().map(label));
+        if !holds.is_empty() {
+            warn(&format!(
+                "{member} is held: {}. The restore puts its instances there all the same.",
+                holds.join("; ")
+            ));
+        }
+        if !holds.is_empty() || !endangered.is_empty() {
+            approval.require(&format!("Restore {member}"), &endangered)?;
+        }
+        print_message(&printable(&format!("The cluster restores {member}.")));
+    }
+    let result = ask_cluster(evacuation::evacuate(
+        incus,
+        member,
+        Evacuation::End,
+        Instant::now() + EVACUATION_TIMEOUT,
+    ));
+    match (result, ask_cluster(survey(incus, member)).map(|after| InstanceReport::new(&before, after))) {
+        (Ok(outcome), Ok(report)) => Ok((outcome, report)),
+        (Ok(_), Err(error)) => {
+            Err(CommandError::Failed(format!("at least, that could not be checked: {error}")))
+        }
+        (Err(error), report) => {
+            let missing = report.map(|report| report.lines(|found| !found.is_back())).unwrap_or_default();
+            Err(CommandError::Failed(paragraph(&[vec![error.to_string()], missing].concat())))
+        }
+    }
+}
+
+/// Releases the caller's own power locks, and returns them.
+///
+/// The server refuses other people's locks without a note. `note` is sent only if the caller has no lock.
+async fn release_locks<'l>(
+    client: &Client,
+    locks: &'l [PowerLock],
+    note: Option<&str>,
+) -> Result<Vec<&'l PowerLock>, ClientError> {
+    let (mut released, mut refusals) = (Vec::new(), Vec::new());
+    for lock in locks {
+        match client.remove_entry(&lock.node_uuid, &lock.entry_uuid, None).await {
+            Ok(()) => released.push(lock),
+            Err(ClientError::Refused(refusal)) if refusal.status == 403 => refusals.push(refusal),
+            Err(other) => return Err(other),
+        }
+    }
+    let refusal = refusals.into_iter().reduce(|mut all, next| {
+        all.message = format!("{}; {}", all.message, next.message);
+        all
+    });
+    let Some(refusal) = refusal.filter(|_| released.is_empty()) else { return Ok(released) };
+    if note.is_none() {
+        return Err(ClientError::Refused(refusal));
+    }
+    for lock in locks {
+        client.remove_entry(&lock.node_uuid, &lock.entry_uuid, note).await?;
+    }
+    Ok(locks.iter().collect())
+}
