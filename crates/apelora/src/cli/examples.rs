@@ -1,5 +1,8 @@
 //! The examples at the end of each help screen.
 
+#[cfg(all(test, feature = "demo"))]
+mod advice;
+
 /// Maximum number of examples on the help screen of a group of commands.
 const GROUP_MAX: usize = 4;
 
@@ -61,7 +64,8 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("Move to an SQLite file", "db copy --to sqlite:///var/lib/apelora/copy.db"),
     ("See what would change in Ironic's database", "adopt --ironic-url http://127.0.0.1:6385 --dry-run"),
     ("Start the demo", "demo"),
-    ("In a second terminal: crash s3", "demo break s3"),
+    ("In a second terminal, for the commands that the demo prints", "demo shell"),
+    ("Crash s3", "demo break s3"),
     ("Repair s3", "demo heal s3"),
     ("Freeze s3", "demo hang s3"),
     ("Pull the network cable of s3", "demo cut s3"),
@@ -108,7 +112,10 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("The state, protection and instances of s3", "member show s3"),
     ("Before you reboot s3 or work on it", "member work start s3 --reason \"new disk\""),
     ("When s3 runs again", "member work stop s3"),
-    ("Move its instances away first", "member work start s3 --reason \"BIOS 2.19\" --evacuate"),
+    (
+        "Move its instances away first, and stop those that cannot move",
+        "member work start s3 --reason \"BIOS 2.19\" --evacuate",
+    ),
     ("End another person's work", "member work stop s3 --note \"Ada says that she is done\""),
     (
         "Only if you know that s3 has no power. If it runs, data can be destroyed",
