@@ -37,7 +37,8 @@ def small_cluster():
     with cluster(3, 4, 24) as (site, page, webhook):
         page.goto("/ui/capacity")
         # Each has 2 GiB free, and would take two machines of 256 MiB.
-        expect(page.locator("h1")).to_have_text("Restarts fit until each server uses about 1.5 GiB more.")
+        expect(page.locator("h1")).to_have_text("One more failure would be handled.")
+        expect(page.locator("#now")).to_contain_text("no server's use grows by more than 1.5 GiB.")
         page.get_by_role("link", name="s002", exact=True).click()
         expect(page.locator("#memory .arriving code")).to_have_count(5)
         looks_good(page, SHOTS / "capacity-3")

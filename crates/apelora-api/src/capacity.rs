@@ -6,19 +6,25 @@ use utoipa::ToSchema;
 /// The servers' memory, and where the instances of each would go.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Capacity {
+    /// Whether every running member is protected, so that one more failure would be handled. Null if that is not known.
+    #[serde(default)]
+    pub handles_failure: Option<bool>,
     /// Whether the leader's latest pass is recent, and it has read the members' memory.
     pub current: bool,
-    /// How much more memory every server can use at once, while the instances of any one still fit on the others.
+    /// By how much the memory use of every server can grow at once, while the instances of any one still fit on the others.
     ///
-    /// Null if memory sets no limit, or that is not known.
+    /// A server with less free memory counts as full then. Null if memory sets no limit, or that is not known.
     pub headroom_bytes: Option<u64>,
     /// The member whose instances would lack room first.
     pub tightest: Option<String>,
     /// Whether the instances of `tightest` lack room already.
     pub is_short: bool,
-    /// The room that is left, in one short sentence.
+    /// Whether one more failure would be handled, in one short sentence.
     pub title: String,
-    /// What that means, in whole sentences.
+    /// Why it would not be, and which instances would stay down in any case, in whole sentences.
+    #[serde(default)]
+    pub caveats: Vec<String>,
+    /// The room that is left, in whole sentences.
     pub sentence: String,
     /// The members, sorted by name.
     pub servers: Vec<ServerMemory>,
@@ -35,7 +41,10 @@ pub struct ServerMemory {
     pub used_bytes: Option<u64>,
     /// Why its memory is not known, in a few words.
     pub unknown_because: Option<String>,
-    /// Its instances that are to run after its failure.
+    /// Why it is not protected, in a few words. `restarts` is then only a plan. Null if it is protected.
+    #[serde(default)]
+    pub unprotected_because: Option<String>,
+    /// Its instances that are to run after its failure. Empty unless the leader sees it run.
     pub restarts: Vec<PlannedRestart>,
 }
 

@@ -14,10 +14,13 @@ use crate::text::{count, names, prose, query_string, server_url, url_encode, use
 pub fn capacity(viewer: &Viewer, capacity: &Capacity, query: &str) -> String {
     let form = Form::parse(query.as_bytes());
     let failed = capacity.servers.iter().find(|server| server.name == form.get("fails"));
-    let tone = match (capacity.current, capacity.headroom_bytes) {
-        (false, _) | (_, Some(0)) => Tone::Wait,
-        _ => Tone::Fine,
+    let tone = match capacity.handles_failure {
+        Some(true) if capacity.current && capacity.headroom_bytes != Some(0) => Tone::Fine,
+        Some(_) => Tone::Wait,
+        None => Tone::Wrong,
     };
+    let details = capacity.caveats.iter().chain([&capacity.sentence]);
+    let headline = details.fold(Headline::new(tone, &capacity.title), Headline::with_detail);
     let largest = capacity.servers.iter().filter_map(|server| server.total_bytes).max().unwrap_or_default();
     let stuck: Vec<_> = failed.iter().flat_map(|it| &it.restarts).filter(|it| it.target.is_none()).collect();
     let mut servers: Vec<_> = capacity.servers.iter().collect();
@@ -26,7 +29,7 @@ pub fn capacity(viewer: &Viewer, capacity: &Capacity, query: &str) -> String {
         servers.sort_by_key(|server| (server.name != failed.name, !takes_some(&server.name)));
     }
     let content = html! {
-        (Headline::new(tone, capacity.title.as_str()).with_detail(capacity.sentence.as_str()).render(None))
+        (headline.render(None))
         section #memory.card {
             div.heading {
                 h2 { @match failed { Some(failed) => { "Memory, if " (failed.name) " fails" } None => "Memory now" } }
@@ -38,6 +41,12 @@ pub fn capacity(viewer: &Viewer, capacity: &Capacity, query: &str) -> String {
                 }
             }
             p.quiet { "Choose a server to see where its instances would go." }
+            @if let Some(ServerMemory { name, unprotected_because: Some(cause), restarts, .. }) = failed {
+                p #unprotected {
+                    (badge(Tone::Wait, "Not protected")) " " (name) ": " (prose(cause)) "."
+                    @if !restarts.is_empty() { " The bars show only where there is room." }
+                }
+            }
             @if !stuck.is_empty() { (stuck_list(&stuck)) }
             ul.memory { @for server in servers { (row(server, failed, largest)) } }
             p.key {
@@ -73,6 +82,8 @@ fn row(server: &ServerMemory, failed: Option<&ServerMemory>, largest: u64) -> Ma
     let arriving =
         failed.iter().flat_map(|it| &it.restarts).filter(|it| it.target.as_ref() == Some(&server.name));
     let arriving: Vec<_> = arriving.collect();
+    let verb =
+        if failed.is_some_and(|it| it.unprotected_because.is_some()) { "Has room for " } else { "Takes " };
     let added = arriving.iter().map(|restart| restart.bytes).fold(0, u64::saturating_add);
     html! {
         li.chosen[is_failed] id={ "memory-" (url_encode(&server.name)) } {
@@ -86,7 +97,7 @@ fn row(server: &ServerMemory, failed: Option<&ServerMemory>, largest: u64) -> Ma
                 }
                 None => span.quiet { a href=(server_url(&server.name)) { (server.unknown_because.as_deref().unwrap_or("not read")) } },
             }
-            @if !arriving.is_empty() { span.arriving { "Takes " (names(&instances(&arriving))) } }
+            @if !arriving.is_empty() { span.arriving { (verb) (names(&instances(&arriving))) } }
         }
     }
 }

@@ -1,15 +1,19 @@
-//! Describes the servers' memory, and how much of it the restart plans leave.
+//! Says whether one more failure would be handled, and how much memory the restart plans leave.
 
 use std::collections::BTreeMap;
 
-use apelora_api::{self as api, PlannedRestart, ServerMemory, format_memory};
+use apelora_api::{self as api, Level, PlannedRestart, ServerMemory, Status, format_memory};
 use apelora_fencing::MemberName;
 use apelora_fencing::restart_plan::{Capacity, Instance, PlanKind, Request, StayReason, Targets};
 
 use crate::facts::{Facts, Server};
 use crate::instances::{Placed, place};
+use crate::text::{Names, group};
 
 type Inventory<'a> = BTreeMap<(&'a str, &'a str), &'a Instance>;
+
+/// Maximum number of causes that are named. The verdict has all of them.
+const CAUSES_MAX: usize = 3;
 
 /// What limits the growth of the cluster.
 enum Headroom<'a> {
@@ -23,45 +27,123 @@ enum Headroom<'a> {
 
 /// Describes the memory in the leader's `reading`. `inventory` has the stored settings of all instances.
 pub fn capacity(facts: &Facts<'_>, reading: Option<&Capacity>, inventory: &[&Instance]) -> api::Capacity {
-    let reading = reading.filter(|_| facts.watch.usable().is_ok());
+    let is_watched = facts.watch.usable().is_some();
+    let reading = reading.filter(|_| is_watched);
+    let status = crate::verdict(facts);
     let settings: Inventory<'_> = inventory.iter().map(|it| ((&*it.project, &*it.name), *it)).collect();
     let placed = place(&facts.servers);
-    let servers = facts.members().map(|server| {
-        let own = placed.iter().filter(|instance| instance.member == server.name && server.runs());
-        let restarts = own.filter_map(|instance| planned_restart(instance, &settings)).collect();
-        ServerMemory { restarts, ..memory(server, reading) }
-    });
-    let headroom = reading.map_or(Headroom::Unknown, |reading| headroom(facts, reading, &placed, inventory));
-    let (title, sentence) = match headroom {
-        Headroom::Left(0, member) => (
-            "No room is left.".to_owned(),
-            format!("If the servers use any more memory, a virtual machine of {member} may find no room after its failure."),
-        ),
-        Headroom::Left(bytes, member) => (
-            format!("Restarts fit until each server uses about {} more.", format_memory(bytes)),
-            format!("Beyond that, a virtual machine of {member} would find no room after its failure."),
-        ),
-        Headroom::Short(member) => (
-            format!("The instances of {member} do not fit on the other servers."),
-            format!("{member} is not protected until the others have more free memory, or it runs less."),
-        ),
-        Headroom::Unlimited => (
-            "Memory does not limit any restart.".to_owned(),
-            "Only a virtual machine that can move needs free memory. A container starts even on a full server.".to_owned(),
-        ),
-        Headroom::Unknown => (
-            "The room that is left is not known.".to_owned(),
-            "The leader has not reported the memory of every server that can take instances.".to_owned(),
-        ),
+    let describe = |server: &Server<'_>| {
+        let own =
+            placed.iter().filter(|instance| instance.member == server.name && server.runs() && is_watched);
+        ServerMemory {
+            restarts: own.filter_map(|instance| planned_restart(instance, &settings)).collect(),
+            unprotected_because: status.server(server.name.as_str()).and_then(|it| it.cause.clone()),
+            ..memory(server, reading)
+        }
     };
+    let servers: Vec<_> = facts.members().map(describe).collect();
+    let headroom = reading.map_or(Headroom::Unknown, |reading| headroom(facts, reading, &placed, inventory));
     let (headroom_bytes, tightest) = match headroom {
         Headroom::Left(bytes, member) => (Some(bytes), Some(member.to_string())),
         Headroom::Short(member) => (Some(0), Some(member.to_string())),
         Headroom::Unlimited | Headroom::Unknown => (None, None),
     };
-    let is_short = matches!(headroom, Headroom::Short(_));
-    let servers = servers.collect();
-    api::Capacity { current: reading.is_some(), headroom_bytes, tightest, is_short, title, sentence, servers }
+    let NextFailure { is_handled, title, caveats } = NextFailure::new(facts, &status);
+    api::Capacity {
+        handles_failure: is_handled,
+        current: reading.is_some(),
+        headroom_bytes,
+        tightest,
+        is_short: matches!(headroom, Headroom::Short(_)),
+        title,
+        caveats,
+        sentence: headroom.describe(&servers),
+        servers,
+    }
+}
+
+/// What the verdict says about the failure of any one running server.
+struct NextFailure {
+    is_handled: Option<bool>,
+    title: String,
+    caveats: Vec<String>,
+}
+
+impl NextFailure {
+    fn new(facts: &Facts<'_>, status: &Status) -> Self {
+        const NONE: &str = "No server is protected against one more failure.";
+        let without_details = |is_handled, title: &str| Self {
+            is_handled,
+            title: title.to_owned(),
+            caveats: vec![status.title().to_owned()],
+        };
+        if status.level() == Level::Unknown {
+            return without_details(None, "It is not known whether one more failure would be handled.");
+        }
+        let running = facts.members().filter(|server| server.runs());
+        let running: Vec<_> = running.filter_map(|server| status.server(server.name.as_str())).collect();
+        if facts.watch.usable().is_none() || running.is_empty() {
+            return without_details(Some(false), NONE);
+        }
+        let unprotected: Names = running.iter().filter(|it| !it.protected).map(|it| &it.name).collect();
+        let title = match unprotected.0.len() {
+            0 => "One more failure would be handled.".to_owned(),
+            all if all == running.len() => NONE.to_owned(),
+            _ => format!("{unprotected} {} not protected against one more failure.", unprotected.is()),
+        };
+        let causes = group(running.iter().filter_map(|it| Some((it.cause.as_ref()?, &it.name))));
+        let named = causes.iter().take(CAUSES_MAX).map(|(cause, members)| {
+            format!("{members} {} not protected{} {cause}.", members.is(), members.pick(":", ". For each,"))
+        });
+        let mut caveats: Vec<_> = named.collect();
+        let exceptions: Names =
+            running.iter().filter(|it| it.protected).flat_map(|it| it.exceptions()).collect();
+        if !exceptions.is_empty() {
+            caveats.push(format!("{exceptions} would not restart on another server."));
+        }
+        Self { is_handled: Some(unprotected.is_empty()), title, caveats }
+    }
+}
+
+impl Headroom<'_> {
+    fn describe(&self, servers: &[ServerMemory]) -> String {
+        match *self {
+            Self::Left(0, member) => format!(
+                "No room is left. If the servers use any more memory, a virtual machine of {member} may find no room \
+                 after its failure."
+            ),
+            Self::Left(bytes, member) => {
+                let has_less = |server: &&ServerMemory| {
+                    server
+                        .total_bytes
+                        .zip(server.used_bytes)
+                        .is_some_and(|(total, used)| total - used < bytes)
+                };
+                let full: Names = servers.iter().filter(has_less).map(|server| &server.name).collect();
+                let sooner =
+                    if full.is_empty() { String::new() } else { format!(" {full} would be full sooner.") };
+                format!(
+                    "The memory is enough for the restarts while no server's use grows by more than {}.{sooner} With \
+                     more growth, a virtual machine of {member} may find no room after its failure.",
+                    format_memory(bytes)
+                )
+            }
+            Self::Short(member) => format!(
+                "The instances of {member} do not fit on the other servers until those have more free memory, or it \
+                 runs less."
+            ),
+            Self::Unlimited => {
+                "Memory does not limit any restart. Only a virtual machine that can move needs free \
+                                memory. A container starts even on a full server."
+                    .to_owned()
+            }
+            Self::Unknown => {
+                "The room that is left is not known: the leader has not reported the memory of every \
+                              server that can take instances."
+                    .to_owned()
+            }
+        }
+    }
 }
 
 fn memory(server: &Server<'_>, reading: Option<&Capacity>) -> ServerMemory {
@@ -81,6 +163,7 @@ fn memory(server: &Server<'_>, reading: Option<&Capacity>) -> ServerMemory {
         total_bytes: known.map(|(total, _)| *total),
         used_bytes: known.map(|(total, free)| total.saturating_sub(free.ordinary)),
         unknown_because: cause.map(str::to_owned),
+        unprotected_because: None,
         restarts: Vec::new(),
     }
 }

@@ -31,12 +31,43 @@ fn the_title_has_at_most_two_sentences_and_names_no_instance() {
 fn instances_that_are_away_are_a_note_for_a_week() {
     let mut cluster = Cluster::new();
     for is_recent in [true, false] {
-        cluster.member("s3").status.away = Some(AwayInstances { names: vec!["db".to_owned()], is_recent });
+        cluster.member("s3").status.away =
+            Some(AwayInstances { names: vec!["db".to_owned()], staying: Vec::new(), is_recent });
         let status = cluster.verdict();
         assert_eq!((status.level(), &status.servers[2].away), (Level::Protected, &vec!["db".to_owned()]));
         let command = status.findings.first().and_then(|note| note.command.as_deref());
         assert_eq!(command, is_recent.then_some("apelora member move-back s3"));
     }
+}
+
+#[test]
+fn move_back_is_advised_only_for_what_it_would_move() {
+    let mut cluster = Cluster::new();
+    let names = vec!["build".to_owned(), "db".to_owned()];
+    cluster.member("s3").status.away =
+        Some(AwayInstances { staying: names[..1].to_vec(), names, is_recent: true });
+    assert_eq!(cluster.verdict().findings[0].sentence, "s3 is back, and db is still on other servers.");
+    let held = cluster.judge(None, |facts| {
+        let mut facts = facts.clone();
+        facts.servers[2].is_in_maintenance = true;
+        verdict(&facts)
+    });
+    assert_eq!(held.findings[0].command, None);
+    cluster.member("s3").status.away.as_mut().unwrap().names.pop();
+    assert_eq!(cluster.findings(), [""; 0]);
+    assert_eq!(cluster.verdict().servers[2].stays_away, ["build"]);
+}
+
+#[test]
+fn a_long_headline_opens_with_the_title_and_calls_once() {
+    let mut cluster = Cluster::new();
+    assert_eq!(cluster.verdict().opening(), [cluster.verdict().headline]);
+    let s3 = cluster.fail("s3", MemberState::ProvenOff, true);
+    s3.proof = Some(ProofKind::CutOff);
+    s3.status.instances =
+        vec![InstanceStatus { activity: Some("down".into()), ..staying("cache", "s3", "local_storage") }];
+    let details = "cache is down until s3 is back. No other server is protected. You are needed.";
+    assert_eq!(cluster.verdict().opening(), ["s3 is cut off. 1 instance is down.", details]);
 }
 
 #[test]
@@ -49,7 +80,8 @@ fn a_suggested_command_quotes_a_name_that_a_shell_cannot_read() {
     let mut cluster = Cluster::new();
     cluster.members[3] = Member { has_node: false, former_node: Some("1111"), ..member(name) };
     cluster.workers[0].bmcs = ["s1", "s2", "s3", name].map(Into::into).into();
-    cluster.member(name).status.away = Some(AwayInstances { names: vec!["db".to_owned()], is_recent: true });
+    cluster.member(name).status.away =
+        Some(AwayInstances { names: vec!["db".to_owned()], staying: Vec::new(), is_recent: true });
     assert_eq!(command(&cluster, "instances_away"), "apelora member move-back 's4(old)'");
     for code in ["no_node", "former_node"] {
         assert_eq!(command(&cluster, code), "apelora member show 's4(old)'", "{code}");
@@ -96,13 +128,17 @@ fn the_headroom_is_what_every_server_can_grow_before_a_machine_lacks_room() {
     // With 3 GiB less, s1 takes 16 and s2 takes 8.
     let capacity = capacity_with(&cluster, free, true, &[16, 8]);
     assert_eq!((capacity.headroom_bytes, capacity.tightest.as_deref()), (Some(3 * GIB), Some("s3")));
-    assert_eq!(capacity.title, "Restarts fit until each server uses about 3 GiB more.");
+    assert!(capacity.sentence.contains("grows by more than 3 GiB. s4 would be full sooner."), "{capacity:?}");
     assert_eq!(
         (capacity.servers[0].used_bytes, capacity.servers[2].restarts[0].bytes),
         (Some(44 * GIB), 16 * GIB)
     );
 
-    assert_eq!(capacity_with(&cluster, free, false, &[16, 80]).title, "Memory does not limit any restart.");
+    assert!(
+        capacity_with(&cluster, free, false, &[16, 80])
+            .sentence
+            .starts_with("Memory does not limit any restart.")
+    );
     let unread = capacity_with(&cluster, [Some(20), None, Some(50), Some(2)], true, &[16]);
     assert_eq!(
         (unread.headroom_bytes, unread.servers[1].unknown_because.as_deref()),
@@ -111,4 +147,46 @@ fn the_headroom_is_what_every_server_can_grow_before_a_machine_lacks_room() {
     cluster.member("s3").status.instances = vec![staying("i0", "s3", "no_room")];
     let short = capacity_with(&cluster, free, true, &[32]);
     assert!(short.is_short && short.servers[2].restarts[0].target.is_none(), "{short:?}");
+}
+
+#[test]
+fn capacity_begins_with_whether_one_more_failure_would_be_handled() {
+    let answer = |cluster: &Cluster| {
+        let capacity = capacity_with(cluster, [Some(50); 4], true, &[1]);
+        assert_eq!(capacity.handles_failure, Some(!capacity.title.contains("against")));
+        format!("{} {}", capacity.title, capacity.caveats.join(" "))
+    };
+    let mut cluster = Cluster::new();
+    cluster.member("s3").status.instances = vec![staying("cache", "s3", "local_storage")];
+    assert_eq!(
+        answer(&cluster),
+        "One more failure would be handled. cache would not restart on another server."
+    );
+    cluster.refuse(&["s3"], "bmc_unreachable");
+    assert_eq!(
+        answer(&cluster),
+        "s3 is not protected against one more failure. s3 is not protected: its BMC cannot be reached."
+    );
+    cluster.fail("s3", MemberState::ProvenOff, true);
+    assert_eq!(
+        answer(&cluster),
+        "No server is protected against one more failure. s1, s2 and s4 are not protected. For each, its failure \
+         would leave no majority."
+    );
+    let mut cluster = Cluster::new();
+    cluster.workers[0].dry_run = true;
+    assert!(answer(&cluster).starts_with("No server is protected") && answer(&cluster).contains("dry"));
+}
+
+#[test]
+fn capacity_has_no_plan_from_an_outdated_report() {
+    let mut cluster = Cluster::new();
+    cluster.member("s3").status.instances = vec![instance("db", "s3")];
+    for (watch, is_handled) in
+        [(LeaderView::Stale(String::new()), Some(false)), (LeaderView::Unknown(String::new()), None)]
+    {
+        let capacity = cluster.judge(Some(watch), |facts| capacity(facts, Some(&Capacity::default()), &[]));
+        assert_eq!((capacity.handles_failure, capacity.current), (is_handled, false));
+        assert_eq!(capacity.servers[2].restarts, []);
+    }
 }
