@@ -142,6 +142,13 @@ pub struct Condition {
     pub brief: Option<String>,
 }
 
+impl Condition {
+    /// Why the member is not proven off, if it has been silent for too long.
+    pub fn obstacle(&self) -> Option<ReasonCode> {
+        self.reason.as_ref().filter(|_| self.state == MemberState::NotProvenOff)?.parse().ok()
+    }
+}
+
 /// A decision about a member.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Judged)]
@@ -310,6 +317,13 @@ pub struct Leader {
     pub problem: Option<String>,
     /// A summary for people.
     pub sentence: String,
+}
+
+impl Leader {
+    /// Whether its latest pass is recent, and could read the member list.
+    pub const fn sees_members(&self) -> bool {
+        self.current && self.problem.is_none()
+    }
 }
 
 /// Whether the BMC map can be used.

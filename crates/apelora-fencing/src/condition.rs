@@ -31,7 +31,7 @@ pub enum MemberState {
     Locked,
     /// The member is running, but if it failed, Apelora could not switch it off or restart its instances.
     Unprotected,
-    /// The member's instances were moved away on purpose.
+    /// The member's instances were moved away or stopped on purpose.
     Evacuated,
     /// The member's state is not known.
     Unknown,
@@ -153,8 +153,9 @@ impl Condition {
     /// confirmation yet.
     pub fn just_confirmed(age: Duration) -> Self {
         let ago = format_duration(age);
-        let sentence =
-            format!("confirmed off by a person {ago} ago; its instances restart once a worker has seen that");
+        let sentence = format!(
+            "confirmed off by a person {ago} ago; no instance restarts before a worker has seen that"
+        );
         Self::new(MemberState::ProvenOff, sentence)
     }
 

@@ -138,6 +138,7 @@ impl fmt::Display for Finding {
         }
         match self.measured {
             MeasuredValue::Flag => f.write_str("."),
+            _ if self.guard == Guard::BmcPause => write!(f, ". The next attempt waits {}.", self.measured),
             _ => write!(f, " ({}).", self.measured),
         }
     }
@@ -232,7 +233,7 @@ pub(crate) const GUARDS: [(Guard, GuardFn); 24] = [
     (Guard::Boot, boot),
     (Guard::FailureDomain, failure_domain),
     (Guard::Connection, connection),
-    (Guard::Restart, |input| flag(input.member.stranded, ReasonCode::NothingToRestart)),
+    (Guard::Restart, restart),
     (Guard::BmcPause, bmc_pause),
 ];
 
@@ -389,6 +390,13 @@ fn connection(input: &GuardInput<'_>) -> GuardResult {
     };
     // Without a member list, the guard `view` names the cause.
     (refusal.filter(|_| input.world.view.readable), MeasuredValue::Flag)
+}
+
+fn restart(input: &GuardInput<'_>) -> GuardResult {
+    match input.member.targets_unread {
+        true => flag(true, ReasonCode::TargetsUnread),
+        false => flag(input.member.stranded, ReasonCode::NothingToRestart),
+    }
 }
 
 fn bmc_pause(input: &GuardInput<'_>) -> GuardResult {

@@ -6,6 +6,8 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::foreign_text::shell_quote;
+
 macro_rules! reasons {
     ($($name:ident, $code:literal, $kind:ident, $sentence:literal, $remedy:literal;)+) => {
         /// Why a member was or was not switched off.
@@ -74,16 +76,16 @@ reasons! {
         "Wait: the grace period starts when this leader first sees it Offline; any other answer resets it.";
     StillRuns, "still_runs", Guard,
         "The member is Offline but still runs: it reaches the cluster's database, or only its daemon is away.",
-        "Look at the cluster's daemon on the member. It is switched off when the limit has passed; for longer work: `apelora member work start MEMBER`.";
+        "Look at the cluster's daemon on the member. It may be switched off when the limit has passed; for longer work: `apelora member work start MEMBER --reason TEXT`.";
     NotMinority, "not_minority", Guard,
         "Half or more of the members are Offline, so this side may be the one that is cut off.",
         "Look at the network and the power first. Members whose BMC reads Off are still proven off; others need a person's confirmation.";
     AnotherInProgress, "another_in_progress", Guard,
-        "Another member is being powered off.",
+        "Another member is being fenced.",
         "Wait for its outcome; one at a time.";
     AlreadyInProgress, "already_in_progress", Guard,
-        "This member is being powered off already.",
-        "Wait for the outcome of that power-off.";
+        "An attempt to fence this member is under way.",
+        "Wait for its outcome.";
     PoweredOffRecently, "powered_off_recently", Guard,
         "A power-off was or may have been sent in the last ten minutes and the member has not been seen Online since.",
         "Find out why it did not come back or did not go off; confirm it by hand if it is off.";
@@ -125,15 +127,15 @@ reasons! {
         "Wait until it is Online or its boot time has run out. If it hangs: `apelora member end-boot MEMBER --reason TEXT`.";
     PersonConfirmed, "person_confirmed", Guard,
         "A person has confirmed that this member is off.",
-        "Its instances restart elsewhere; `apelora member show MEMBER` shows their progress, or what they are waiting for.";
+        "`apelora member show MEMBER` says which of its instances restart elsewhere, or what they are waiting for.";
     AlreadyFenced, "already_fenced", Guard,
         "The member is already proven off for this failure.",
-        "Its instances restart elsewhere; `apelora member show MEMBER` shows their progress, or what they are waiting for.";
+        "`apelora member show MEMBER` says which of its instances restart elsewhere, or what they are waiting for.";
     UnknownProof, "unknown_proof", Guard,
         "A newer version of Apelora has stored a kind of proof for this member that the worker does not know.",
         "Upgrade this worker, or let a newer one lead. If the server is off: `apelora member confirm-off MEMBER`.";
     PowerLocked, "held", Guard,
-        "This member's node has a power lock (a maintenance entry that prevents a power-off).",
+        "This member's node has a power lock (a maintenance entry that prevents a power-off, but not the restarts after another proof).",
         "Release the entry if the server may be switched off. The lock of a clean shutdown ends by itself, or with `apelora member end-boot MEMBER --reason TEXT`.";
     PowerOffDisabled, "disable_power_off", Guard,
         "This member's node has disable_power_off set.",
@@ -156,6 +158,9 @@ reasons! {
     NothingToRestart, "nothing_to_restart", Guard,
         "The member's instances may still run, and after a power-off none of them could restart elsewhere.",
         "Look at the server and its network, and reboot it if it hangs. `apelora member show MEMBER` says why each instance stays; once one can restart, the member is switched off.";
+    TargetsUnread, "targets_unread", Guard,
+        "What the other members can take has not been read lately, so a power-off might restart nothing.",
+        "This usually passes within seconds. If it stays, look at the worker's log.";
     IncusHealingOn, "incus_healing_on", Guard,
         "The cluster's own healing is switched on or cannot be read; it restarts instances without a proof.",
         "Run `incus config set cluster.healing_threshold=0` (LXD: `lxc`), and let the worker's certificate read the server's configuration. Only if it must stay restricted, attest that healing is off with APELORA_INCUS_HEALING_OFF=1.";
@@ -210,8 +215,8 @@ reasons! {
         "Run `apelora enable`. A worker that was started with --dry-run acts only after a restart without it.";
 
     BmcUnreachable, "bmc_unreachable", Bmc,
-        "The BMC could not be reached; that says nothing about the member.",
-        "Check the management network. A BMC often dies with its server's power: confirm by hand, or wait for the storage lease.";
+        "The BMC could not be reached, so it is not known whether the server has power.",
+        "Check the management network, and look at the server: a BMC often dies with its power. If the server is off but not proven off, confirm it by hand.";
     SecretMissing, "secret_missing", Bmc,
         "The worker has no usable password for the BMC.",
         "Store it with `apelora bmc add MEMBER` on the worker's host.";
@@ -329,16 +334,21 @@ reasons! {
 
     PoweredOff, "powered_off", Success,
         "The member was switched off and reads Off.",
-        "Its instances restart elsewhere; `apelora member show MEMBER` shows their progress, or what they are waiting for.";
+        "`apelora member show MEMBER` says which of its instances restart elsewhere, or what they are waiting for.";
     AlreadyOff, "already_off", Success,
         "The member read Off already; the power-off was sent anyway, and it still reads Off.",
-        "Its instances restart elsewhere; `apelora member show MEMBER` shows their progress, or what they are waiting for.";
+        "`apelora member show MEMBER` says which of its instances restart elsewhere, or what they are waiting for.";
     CutOff, "cut_off", Success,
         "The member's boot is barred and its network lease has ended, so it sends nothing.",
-        "Its instances restart elsewhere; `apelora member show MEMBER` shows their progress, or what they are waiting for.";
+        "`apelora member show MEMBER` says which of its instances restart elsewhere, or what they are waiting for.";
 }
 
 impl ReasonCode {
+    /// The remedy, with the name of `member` in its commands.
+    pub fn remedy_for(self, member: &str) -> String {
+        self.remedy().replace("MEMBER", &shell_quote(member))
+    }
+
     /// Whether the BMC refused the account. Too many such refusals can lock the account.
     pub const fn is_refused_login(self) -> bool {
         matches!(self, Self::Credential | Self::PasswordChangeRequired | Self::IpmiAuth | Self::IpmiPrivilege)
@@ -402,6 +412,14 @@ mod tests {
             let first = remedy.split_once(". Only i").map_or(remedy, |(first, _)| first);
             assert!(!weakenings.iter().any(|setting| first.contains(setting)), "{remedy}");
         }
+    }
+
+    #[test]
+    fn a_remedy_names_its_member_and_assumes_no_storage_lease() {
+        assert!(
+            ReasonCode::Distrusted.remedy_for("s4(old)").contains("`apelora bmc trust 's4(old)' --reason")
+        );
+        assert!(ReasonCode::ALL.iter().all(|reason| !reason.remedy().contains("storage lease")));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! `apelora fence explain` and in the worker's log.
 
 mod bar;
+mod decision;
 mod restarts;
 mod waiting;
 
@@ -77,6 +78,8 @@ pub struct Situation<'a> {
     pub check: Option<&'a CheckStatus>,
     /// The power lock, if its details are known.
     pub lock: Option<&'a PowerLock>,
+    /// Whether the settings let the end of its storage lease prove the member off.
+    pub has_storage_lease: bool,
     /// Whether the worker is in a dry run.
     pub dry_run: bool,
     /// The program that runs the cluster.
@@ -213,7 +216,7 @@ impl Situation<'_> {
                 _ if has_power && self.has_waiting_instances() => silent
                     .with_clause(
                         "its BMC reads On, and Apelora never switches such a member off. If it hangs, switch it off by \
-                         hand: its instances then restart elsewhere",
+                         hand: its instances can then restart elsewhere",
                     )
                     .with_needs_person(true),
                 Action::Watch => {
@@ -223,8 +226,10 @@ impl Situation<'_> {
             });
         }
         let sentence = match moved {
-            EvacuationStatus::Evacuated => "evacuated: its instances were moved away on purpose",
-            EvacuationStatus::Evacuating => "being evacuated: its instances are moved away on purpose",
+            EvacuationStatus::Evacuated => "evacuated: its instances were moved away or stopped on purpose",
+            EvacuationStatus::Evacuating => {
+                "being evacuated: its instances are moved away or stopped on purpose"
+            }
             EvacuationStatus::Restoring => "coming back: its instances are moved back to it",
         };
         self.with_lock(Condition::new(MemberState::Evacuated, sentence.to_owned()))
@@ -237,7 +242,10 @@ impl Situation<'_> {
         let silent_for = self.silent_for();
         let silent = format!("silent for {}", format_duration(silent_for));
         if self.facts.power_locked {
-            let locked = self.with_lock(Condition::new(MemberState::Locked, silent));
+            let mut locked = self.with_lock(Condition::new(MemberState::Locked, silent));
+            if self.has_waiting_instances() && self.instances.iter().any(|it| it.plan == PlanKind::Restart) {
+                locked = locked.with_aside("the lock prevents no restart elsewhere once it is proven off");
+            }
             return locked.with_reason(ReasonCode::PowerLocked.as_str());
         }
         // A reading of On ends a proof at once, and the decision follows only in the next pass.
@@ -304,7 +312,11 @@ impl Situation<'_> {
         if let Some((reason, cause)) = blocker {
             let sentence = format!("{silent}: {cause}. {}", inspection_hint(reason));
             let condition = Condition::new(MemberState::NotProvenOff, sentence).with_needs_person(true);
-            return self.with_confirmation(condition).with_reason(reason.as_str());
+            let condition = self.with_confirmation(condition).with_reason(reason.as_str());
+            return match self.has_storage_lease {
+                true => condition.with_aside("the end of its storage lease can also prove that"),
+                false => condition,
+            };
         }
         match refusals().find_map(|reason| Some((reason, transient_reason_text(reason)?))) {
             Some((reason, cause)) if self.power_off.is_none() => {
@@ -362,7 +374,7 @@ impl Situation<'_> {
             let then = if is_blocked { "" } else { ", and then switched off" };
             format!(
                 "but {sign}; it is left on for {left} more{then}. Look at {product} on {name}; for longer work: \
-                 `apelora member work start {}`",
+                 `apelora member work start {} --reason TEXT`",
                 shell_quote(name)
             )
         } else {
@@ -451,7 +463,7 @@ impl Situation<'_> {
             ));
         }
         let Some(PowerLock { set_by: by, reason, since }) = self.lock else {
-            return condition.with_clause("it stays on: its node has a power lock");
+            return condition.with_clause("Apelora does not switch it off: its node has a power lock");
         };
         let purpose = reason.as_ref().map(|reason| format!(" for \"{reason}\"")).unwrap_or_default();
         let age = self.now.saturating_sub(*since);
@@ -460,7 +472,7 @@ impl Situation<'_> {
         } else {
             format!("for {}", format_duration(age))
         };
-        condition.with_aside(&format!("it stays on: locked by {by}{purpose} {since}"))
+        condition.with_aside(&format!("Apelora does not switch it off: locked by {by}{purpose} {since}"))
     }
 
     fn describe_proven_off(&self, proof: &ProofRow) -> Condition {

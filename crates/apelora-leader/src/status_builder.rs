@@ -161,7 +161,10 @@ impl StatusBuilder {
             age_ms: millis(now.since(decided_at)),
             responder: self.view.as_ref().map(|view| view.responder().clone()),
             second: self.second.clone(),
-            problem: self.problem.clone(),
+            // The supervisor may have skipped the first pass that had a list again.
+            problem: self.problem.clone().or_else(|| {
+                (!world.view.readable).then(|| "its latest decision had no member list".to_owned())
+            }),
             refuses_certificate: world.connection == NewConnection::Certificate,
             list_age_ms: millis(now.since(supervisor.listed_at())),
             world: world.clone(),
@@ -223,13 +226,20 @@ impl StatusBuilder {
             absence: member.absence(now),
             blocked_for: recovery.blocked_for(now, name),
             instances: &instances,
-            check: check.as_ref(),
+            check: check.as_ref().filter(|_| !supervisor.is_check_outdated(name)),
             lock: self.notes.power_locks.get(name),
+            has_storage_lease: supervisor
+                .settings()
+                .storage_leases
+                .members
+                .get(name)
+                .is_some_and(|host| host.watchdog),
             dry_run,
             product: self.notes.product.unwrap_or_default(),
             now: wall_clock,
         };
         let (condition, is_flapping) = (situation.condition(), situation.is_flapping());
+        let (sentence, guards) = (situation.decision(), situation.guards());
         let was_sent =
             self.switched.contains(name) || situation.facts.network_lease.is_some_and(|it| it.is_barred);
         // A power-off may take effect after its member was listed as Online once more.
@@ -242,8 +252,8 @@ impl StatusBuilder {
             member: name.clone(),
             condition: Some(condition),
             action: OpenEnum::Known(verdict.action),
-            sentence: verdict.sentence(),
-            guards: verdict.findings.iter().map(Into::into).collect(),
+            sentence,
+            guards,
             check,
             power: self.powers.get(name).map(power),
             health: None,
@@ -256,6 +266,7 @@ impl StatusBuilder {
             forecast: None,
             network_lease: supervisor.network_lease_status(now, name),
             away: away_instances(supervisor, recovery, name),
+            stopped_by_evacuation: recovery.stopped_by_evacuation(supervisor, name),
         })
     }
 
@@ -296,7 +307,7 @@ fn away_instances(supervisor: &Supervisor, recovery: &Recovery, name: &MemberNam
         .map(|id| InstanceId::label(&id.project, &id.name))
         .collect();
     let is_recent = row.last_online.is_some_and(|age| age < WEEK);
-    (!names.is_empty()).then_some(AwayInstances { names, is_recent })
+    (!names.is_empty()).then_some(AwayInstances { names, staying: recovery.staying_away(name), is_recent })
 }
 
 fn mapped_status(member: &MemberName, entry: &MapEntry) -> MappedStatus {

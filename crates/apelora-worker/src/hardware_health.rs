@@ -7,7 +7,8 @@ use std::sync::Mutex;
 
 use apelora_fencing::MemberName;
 use apelora_fencing::bmc_map::BmcMap;
-use apelora_fencing::status::Health;
+use apelora_fencing::condition::MemberState;
+use apelora_fencing::status::{Health, MemberStatus};
 
 use crate::shared_state::lock;
 
@@ -18,6 +19,12 @@ pub(crate) struct HardwareHealth(Mutex<BTreeMap<MemberName, Health>>);
 impl HardwareHealth {
     pub(crate) fn get(&self, member: &MemberName) -> Option<Health> {
         lock(&self.0).get(member).copied()
+    }
+
+    /// The health to publish. It is not known after a failed reading, or while the member's state is not.
+    pub(crate) fn current(&self, member: &MemberStatus) -> Option<Health> {
+        let is_seen = member.condition.as_ref().is_some_and(|it| it.state != MemberState::Unknown);
+        self.get(&member.member).filter(|_| is_seen && member.power.is_some())
     }
 
     /// Records the health from a reading. Returns whether a problem began, changed or ended.
@@ -38,7 +45,25 @@ impl HardwareHealth {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    #[test]
+    fn an_old_health_is_not_published() {
+        let members = HardwareHealth::default();
+        members.record(&"s1".into(), Some(Health::Ok));
+        for (state, is_read, health) in
+            [("healthy", true, Some(Health::Ok)), ("not_proven_off", false, None), ("unknown", true, None)]
+        {
+            let member = json!({
+                    "member": "s1", "action": "refuse", "sentence": "", "guards": [], "instances": [],
+                    "condition": {"state": state, "needs_person": false, "sentence": ""},
+                    "power": is_read.then(|| json!({"age_ms": 0, "state": "On"})),
+            });
+            assert_eq!(members.current(&serde_json::from_value(member).unwrap()), health, "{state}");
+        }
+    }
 
     #[test]
     fn only_the_start_the_change_and_the_end_of_a_problem_are_news() {

@@ -82,6 +82,7 @@ pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> 
         | R::AnotherInProgress
         | R::AlreadyInProgress
         | R::HistoryLost
+        | R::TargetsUnread
         | R::NotLeader
         | R::LeaseTooShort
         | R::Booting
@@ -118,10 +119,11 @@ pub const fn inspection_hint(reason: ReasonCode) -> &'static str {
 /// Returns the text for `reason` if the problem is temporary; otherwise `None`.
 pub const fn transient_reason_text(reason: ReasonCode) -> Option<&'static str> {
     Some(match reason {
-        ReasonCode::AnotherInProgress => "another member is switched off first",
+        ReasonCode::AnotherInProgress => "another member is dealt with first",
         ReasonCode::HistoryLost => {
             "the database was restored recently, so nothing is switched off for ten minutes"
         }
+        ReasonCode::TargetsUnread => "it is not known yet whether the other servers can take its instances",
         ReasonCode::ResetRejected => "its BMC refused the power-off, which is tried again shortly",
         ReasonCode::NotLeader
         | ReasonCode::LeaseTooShort

@@ -248,7 +248,10 @@ fn a_finding_tells_its_numbers() {
         s1(w).bmc_pause = Some(BmcPause { reason: ReasonCode::BmcUnreachable, left });
     };
     let without_dot = |reason: ReasonCode| reason.sentence().trim_end_matches('.').to_owned();
-    assert_eq!(said(pause), format!("{} (for 26.1 s more).", without_dot(ReasonCode::BmcUnreachable)));
+    assert_eq!(
+        said(pause),
+        format!("{}. The next attempt waits for 26.1 s more.", without_dot(ReasonCode::BmcUnreachable))
+    );
     let young: Change = |w| s1(w).offline_for = Some(Duration::from_millis(12_300));
     let limit = eligible_world().fence_after.as_secs_f64();
     assert_eq!(

@@ -144,6 +144,7 @@ impl MemberCase {
             instances: &self.instances,
             check: self.check.as_ref(),
             lock: self.lock.as_ref(),
+            has_storage_lease: false,
             dry_run: self.dry_run,
             now: NOW,
         };
@@ -194,7 +195,12 @@ fn a_member_that_runs() {
     assert_condition(&case, Unprotected, true, other);
     assert_eq!(case.condition().reason.as_deref(), Some("hardware_mismatch"));
     case.facts().power_locked = true;
-    assert_condition(&case, Locked, false, "running; it stays on: its node has a power lock");
+    assert_condition(
+        &case,
+        Locked,
+        false,
+        "running; Apelora does not switch it off: its node has a power lock",
+    );
 }
 
 #[test]
@@ -297,7 +303,7 @@ fn a_member_that_is_silent() {
         &case,
         Silent,
         true,
-        "silent for 4 min; another member is switched off first; that takes too long. Look at the server and at the worker's log",
+        "silent for 4 min; another member is dealt with first; that takes too long. Look at the server and at the worker's log",
     );
     case.dry_run = true;
     assert_eq!((case.condition().state, case.condition().reason.as_deref()), (NotProvenOff, Some("dry_run")));
@@ -309,7 +315,8 @@ fn somebody_works_on_it() {
     case.facts().power_locked = true;
     let since = NOW.checked_sub(secs(294 * 60)).unwrap();
     case.lock = Some(PowerLock { set_by: "ada".to_owned(), reason: Some("new disk".to_owned()), since });
-    let locked = "silent for 4 min; it stays on: locked by ada for \"new disk\" since 21:03 UTC";
+    let locked = "silent for 4 min; Apelora does not switch it off: locked by ada for \"new disk\" since 21:03 UTC; \
+                  the lock prevents no restart elsewhere once it is proven off";
     case = case.with_instance("web", None, Some("s2"), "It would be moved to s2 and started there.");
     assert_condition(&case, MemberState::Locked, false, locked);
     assert_eq!(case.condition().brief.as_deref(), Some("silent for 4 min"));
@@ -327,8 +334,7 @@ fn somebody_works_on_it() {
         Some(PowerLock { set_by: "ada".to_owned(), reason: None, since: NOW.saturating_sub(secs(172_800)) });
     assert!(case.condition().sentence.ends_with("locked by ada for 2 days"));
     case.facts().status = Some(ListedStatus::Moved(EvacuationStatus::Evacuated));
-    let evacuated =
-        "evacuated: its instances were moved away on purpose; it stays on: locked by ada for 2 days";
+    let evacuated = "evacuated: its instances were moved away or stopped on purpose; Apelora does not switch it off: locked by ada for 2 days";
     assert_condition(&case, MemberState::Evacuated, false, evacuated);
 }
 
@@ -529,5 +535,21 @@ fn a_power_off_is_announced_for_a_running_server_only_if_nothing_else_forbids_it
         let sentence = case.condition().sentence;
         assert!(sentence.contains("it is left on for 6 min more"), "{sentence}");
         assert_eq!(sentence.contains("and then switched off"), !dry_run, "{sentence}");
+    }
+}
+
+#[test]
+fn the_grace_period_is_said_to_have_begun_again_only_while_it_lasts() {
+    let mut case = MemberCase { heartbeat: Some(secs(240)), ..MemberCase::new("Offline") };
+    case.facts().mapped = false;
+    case.facts().network_lease = Some(apelora_fencing::network_lease::BarFacts {
+        is_known_to_all: true,
+        restarts: true,
+        armed_boot: Some(1),
+        ..Default::default()
+    });
+    for (offline_for, has_begun_again) in [(5, true), (230, false)] {
+        case.facts().offline_for = Some(secs(offline_for));
+        assert_eq!(case.condition().sentence.contains("has begun again"), has_begun_again, "{offline_for}");
     }
 }

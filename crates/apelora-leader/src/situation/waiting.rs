@@ -76,9 +76,17 @@ impl Situation<'_> {
                         "the whole network may have failed, and a port gets two minutes to come back after that. Look at \
                          its cable and its switch"
                     }
-                    MemberState::Silent if condition.reason.is_none() => {
+                    MemberState::Silent
+                        if condition.reason.is_none()
+                            && self.facts.offline_for < Some(self.world.fence_after) =>
+                    {
                         "the grace period has begun again, as it does whenever the member list fails or a leader \
                          changes. Look at the other servers and at the worker's log"
+                    }
+                    MemberState::Silent
+                        if condition.reason.is_none() && !self.absence.booting_for.is_zero() =>
+                    {
+                        "the wait for its boot has ended. Look at the server"
                     }
                     _ => "that takes too long. Look at the server and at the worker's log",
                 };

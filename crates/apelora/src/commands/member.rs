@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use apelora_client::api::{
     Check, Condition, FenceRecord, GuardOutcome, Instance, Leader, MapEntry, Member, MemberDetail,
-    ServerStatus, Status, StoredProof,
+    MemberVerdict, ServerStatus, Status, StoredProof,
 };
 use apelora_client::{Client, ClientError};
-use apelora_fencing::Way;
-use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::time::format_duration;
+use apelora_fencing::{ReasonCode, Way};
 use serde_json::Value;
 
 use super::{
@@ -70,9 +69,18 @@ pub(super) fn status_text(member: &Member) -> String {
         (Some(current), _) => current.as_str().to_owned(),
         (None, Some(last)) => match &last.status {
             Some(status) => format!("? (was {} {})", status.as_str(), ago(last.age_secs)),
-            None => "not listed".to_owned(),
+            None => judged_status(last).to_owned(),
         },
         (None, None) => "?".to_owned(),
+    }
+}
+
+/// The member's status in the cluster at the time of a decision.
+fn judged_status(decision: &MemberVerdict) -> &str {
+    match &decision.status {
+        Some(status) => status.as_str(),
+        None if decision.reasons.iter().any(|reason| *reason == ReasonCode::ViewUnreadable) => "not known",
+        None => "not listed",
     }
 }
 
@@ -85,8 +93,7 @@ fn fenced_text(member: &Member) -> String {
 
 /// Describes each power lock of a member, including its shutdown lock.
 fn lock_texts(member: &Member) -> Vec<String> {
-    let shutdown =
-        member.shutdown_lock_secs.map(|age| format!("stays on: it shut down cleanly {}", ago(age)));
+    let shutdown = member.shutdown_lock_secs.map(|age| format!("it shut down cleanly {}", ago(age)));
     member.work_locks().map(member_work::describe_lock).chain(shutdown).collect()
 }
 
@@ -304,7 +311,7 @@ fn end_boot(args: EndBootArgs, environment: EnvVars) -> Result<(), CommandError>
     let ended = api_client::block_on(client.end_boot(&member, &reason))?;
     let sentence = if ended.was_booting {
         format!(
-            "{member} no longer counts as booting. If it stays silent, it is switched off, unless a person has locked it."
+            "{member} no longer counts as booting. If it stays silent, it counts as failed; `apelora status` says what follows."
         )
     } else {
         format!("{member} did not count as booting. Nothing was changed.")
@@ -345,11 +352,17 @@ pub(super) fn explain(args: FenceExplainArgs, environment: EnvVars) -> Result<()
             [
                 ("member", explanation.member.clone()),
                 ("decided", ago(decision.age_secs)),
-                ("status", decision.status.as_ref().map_or("not listed", ListedStatus::as_str).to_owned()),
+                ("status", judged_status(decision).to_owned()),
                 ("action", decision.action.to_string()),
                 ("because", decision.sentence.clone()),
             ]
             .into_iter()
+            .chain(
+                explanation
+                    .condition
+                    .obstacle()
+                    .map(|reason| ("to do", reason.remedy_for(&explanation.member))),
+            )
             .chain(explanation.network_lease.as_ref().map(|lease| ("network lease", lease.clause.clone()))),
             terminal_width(),
         )),
@@ -382,7 +395,6 @@ fn guards_text(guards: &[GuardOutcome]) -> String {
 #[cfg(test)]
 mod tests {
     use apelora_client::api::OpenEnum;
-    use apelora_fencing::ReasonCode;
 
     use super::*;
 

@@ -16,6 +16,7 @@ use super::site::{Site, ms};
 use super::workers::{Action, Night};
 use super::{END, play_until};
 
+mod advice;
 mod double_run;
 mod early_off;
 mod network_lease;
