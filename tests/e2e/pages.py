@@ -122,7 +122,7 @@ def morning_after(demo):
     """After the repair of s3, the pages still tell its incident, also without the script."""
     page = demo.open()
     page.goto('/ui/')
-    expect(page.locator('#latest li').first).to_contain_text(re.compile('s3 was away for .* 6 instances were down'))
+    expect(page.locator('#latest li').first).to_contain_text(re.compile('s3 was away for .* 5 instances were down .* 1 instance was left stopped'))
     expect(page.locator('#away-s3')).to_contain_text(re.compile('batch build shop/db2 shop/queue.*move-back s3'))
     looks_good(page, SHOTS / 'repaired')
     page.get_by_role('link', name='What happened to s3').click()
@@ -136,13 +136,13 @@ def morning_after(demo):
     plain.get_by_text('As Markdown').click()
     expect(plain.locator('pre.report')).to_contain_text('# Failure of s3')
     page.goto('/ui/availability')
-    expect(page.locator('h1')).to_have_text('6 instances had unplanned downtime.')
+    expect(page.locator('h1')).to_have_text('6 instances had unplanned downtime. 1 instance is still stopped.')
     looks_good(page, SHOTS / 'downtime')
     equal(page.complaints, [], 'complaints')
 
 
 def countdown():
-    """The lock beside the countdown keeps a silent server on."""
+    """The lock beside the countdown prevents the power-off, and the failure stays a failure."""
     with Pages() as demo:
         demo.wait_until_protected()
         page = demo.open()
@@ -150,7 +150,7 @@ def countdown():
         demo.play('cut', 's2')
         page.get_by_role('button', name='Stop the countdown: lock s2').click()
         expect(page.locator('#work')).to_contain_text('I am looking at it')
-        expect(page.locator('h1')).to_have_text('s2 is silent during planned work.')
+        expect(page.locator('h1')).to_have_text('s2 is silent and locked.')
         expect(page.locator('#decision')).to_contain_text('It is locked, so it is not switched off.')
 
 

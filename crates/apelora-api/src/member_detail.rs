@@ -44,6 +44,10 @@ pub struct MemberDetail {
     pub proofs: Vec<StoredProof>,
     /// The latest fence records with their evidence, newest first.
     pub records: Vec<FenceRecord>,
+    /// When the first power-off or bar since the member was last Online was decided, in UTC. Absent if none was.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(format = "date-time")]
+    pub first_attempt_at: Option<String>,
     /// The member's instances, and what happens to them if the member fails.
     pub instances: Vec<Instance>,
 }

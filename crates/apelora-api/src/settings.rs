@@ -11,6 +11,10 @@ use crate::{BmcMapStatus, Leader, MapEntry, OpenEnum};
 pub struct Settings {
     /// The current leader, and the age of its report.
     pub leader: Leader,
+    /// Whether the leader is in a dry run from its next pass on. `leader.dry_run` follows `enable` and `disable` only
+    /// then. Absent if the leader has not reported about itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_dry_run: Option<bool>,
     /// The settings of the worker that wrote the latest report.
     pub worker: Vec<Setting>,
     /// The settings of the Apelora server that sent this response.

@@ -1,4 +1,4 @@
-//! What a person can do about a failed server at once: keep it on, or open its BMC.
+//! What a person can do about a failed server at once: lock it, or open its BMC.
 
 use apelora_api::{Finding, FindingCode as Code, MapEntry, MemberDetail};
 use apelora_fencing::bmc_map::Provider;
@@ -6,10 +6,12 @@ use apelora_fencing::condition::MemberState;
 use maud::{Markup, html};
 
 use crate::form::{FormAction, submit};
+use crate::lock_text;
 use crate::text::{server_url, url_encode};
 
 /// The codes of the findings that say what has become of a failed server.
-const FAILURE_CODES: [Code; 4] = [Code::Silent, Code::Booting, Code::NotProvenOff, Code::ProvenOff];
+const FAILURE_CODES: [Code; 5] =
+    [Code::LockedAndSilent, Code::Silent, Code::Booting, Code::NotProvenOff, Code::ProvenOff];
 
 /// Renders the actions for a failed server, if `finding` is the one about its failure.
 pub(crate) fn render(finding: &Finding, detail: &MemberDetail, may_lock: bool) -> Markup {
@@ -26,7 +28,7 @@ pub(crate) fn render(finding: &Finding, detail: &MemberDetail, may_lock: bool) -
             form.row.countdown id={ "keep-on-" (url_encode(name)) } method="post" action=(server_url(name)) {
                 label.wide { "Why?" input name="reason" value="I am looking at it" autocomplete="off" required; }
                 (submit(FormAction::StartWork, "", &format!("Stop the countdown: lock {name}")))
-                p.whole.quiet { "While it is locked, it stays on, and its instances are not restarted." }
+                p.whole.quiet { (lock_text::effect(member)) }
             }
         }
         @if let Some(url) = detail.mapped.as_ref().and_then(bmc_url) {

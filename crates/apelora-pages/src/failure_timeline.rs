@@ -16,6 +16,7 @@ use apelora_maintenance::json::parse_iso;
 use maud::{Markup, html};
 
 use crate::incidents::incident_url;
+use crate::lock_text::fencing_verb;
 use crate::text::{count, prose, sentence, server_url, url_encode};
 use crate::time_format::PageTime;
 use crate::{documents, network_lease};
@@ -119,7 +120,7 @@ fn current_proof(detail: &MemberDetail) -> Option<&StoredProof> {
 }
 
 fn steps(clock: Stopwatch<'_>, detail: &MemberDetail) -> Vec<FailureStep> {
-    use StepProgress::{Done, Failed, InProgress, NeedsPerson, Pending, Stuck};
+    use StepProgress::{Done, Failed, NeedsPerson, Pending};
     let record = current_record(detail);
     let mut steps = vec![match clock.incident {
         Some(it) if it.start == IncidentStart::LastAnswer => {
@@ -128,8 +129,8 @@ fn steps(clock: Stopwatch<'_>, detail: &MemberDetail) -> Vec<FailureStep> {
         Some(it) => step(Failed, "Stopped answering, at the earliest", Some(clock.at(&it.began_at))),
         None => step(Failed, "Stopped answering", None),
     }];
-    if let Some(record) = record {
-        steps.push(step(Done, "Still silent after the waiting time", Some(clock.at(&record.intent_at))));
+    if let Some(at) = &detail.first_attempt_at {
+        steps.push(step(Done, "Still silent after the waiting time", Some(clock.at(at))));
     }
     if let Some(proof) = current_proof(detail) {
         let proven_at = Some(clock.at(&proof.at));
@@ -154,39 +155,53 @@ fn steps(clock: Stopwatch<'_>, detail: &MemberDetail) -> Vec<FailureStep> {
         }
         steps.push(restart_step(clock, detail));
     } else {
-        let condition = &detail.member.condition;
-        let is_open = |record: &&FenceRecord| record.final_at.is_none();
-        let is_barring = match record.filter(is_open).map(FenceRecord::way) {
-            Some(Way::Bar) => true,
-            Some(Way::PowerOff) | None => {
-                condition.state == MemberState::BeingSwitchedOff && network_lease::is_barred(&detail.member)
-            }
-        };
-        let has_lease = detail.member.network_lease.is_some();
-        steps.push(match (condition.state, record.and_then(|record| record.status.known())) {
-            _ if is_barring => step(InProgress, "Being cut off: its network lease runs out", None),
-            (_, Some(RecordStatus::Intent | RecordStatus::Sent)) | (MemberState::BeingSwitchedOff, _) => {
-                step(InProgress, "Being switched off", None)
-            }
-            (MemberState::Booting, _) => step(InProgress, "Booting, or hanging", None),
-            _ if condition.will_be_switched_off && has_lease => {
-                step(InProgress, "Is switched off or cut off unless it comes back", None)
-            }
-            _ if condition.will_be_switched_off => {
-                step(InProgress, "Is switched off unless it comes back", None)
-            }
-            _ => step(Stuck, "Not switched off", None),
-        });
-        steps.push(step(Pending, "Instances restart elsewhere", None));
+        steps.push(fencing_step(detail));
+        if detail.member.instances.restart > 0 {
+            steps.push(step(Pending, "Instances restart elsewhere", None));
+        }
     }
     let progress = if detail.member.fenced { NeedsPerson } else { Pending };
     let runbook = html! { a href=(documents::url(REPAIR_RUNBOOK)) { "How to bring it back" } };
-    let repair = match detail.member.is_cut_off() {
-        true => "You repair it; if it has power and no lock, it reboots itself",
-        false => "You repair it and switch it on",
+    let repair = if detail.member.is_cut_off() {
+        "You repair it; it sends nothing until it has rebooted"
+    } else if detail.member.fenced {
+        "You repair it and switch it on"
+    } else {
+        "You repair it"
     };
     steps.push(step(progress, repair, Some(runbook)));
     steps
+}
+
+/// Whether one of the latest attempts in this failure has sent a power-off, or may have.
+pub(crate) fn may_have_been_switched_off(detail: &MemberDetail) -> bool {
+    let mut own = detail.records.iter().filter(|record| record.incarnation == detail.member.incarnation);
+    own.any(|record| record.way() == Way::PowerOff && record.sent == Some(true))
+}
+
+/// Builds the step for a server that is not proven off.
+fn fencing_step(detail: &MemberDetail) -> FailureStep {
+    use StepProgress::{InProgress, Stuck};
+    let (member, condition) = (&detail.member, &detail.member.condition);
+    let open = current_record(detail).filter(|record| record.final_at.is_none());
+    let is_under_way = condition.state == MemberState::BeingSwitchedOff;
+    let is_barring = match open.map(FenceRecord::way) {
+        Some(Way::Bar) => true,
+        Some(Way::PowerOff) | None => is_under_way && network_lease::is_barred(member),
+    };
+    match condition.state {
+        _ if is_barring => step(InProgress, "Being cut off: its network lease runs out", None),
+        // An open record that has sent nothing may be one more attempt at a dead BMC.
+        _ if is_under_way || open.is_some_and(|record| record.status == RecordStatus::Sent) => {
+            step(InProgress, "Being switched off", None)
+        }
+        MemberState::Booting => step(InProgress, "Booting, or hanging", None),
+        _ if member.held => step(Stuck, "Locked, and not proven off", None),
+        _ if condition.will_be_switched_off => {
+            step(InProgress, format!("Is {} unless it comes back", fencing_verb(member)), None)
+        }
+        _ => step(Stuck, "Not proven off", None),
+    }
 }
 
 /// Returns the instances that are taken from the server after its current failure, with their progress.
@@ -257,7 +272,9 @@ fn restart_step(clock: Stopwatch<'_>, detail: &MemberDetail) -> FailureStep {
         (_, 1..) if done == total => {
             let at = clock.incident.and_then(|incident| incident.restarted_at.as_deref());
             let note = html! { @if let Some(at) = at { (clock.at(at)) br; } (restart_counts(&restarts)) };
-            step(StepProgress::Done, "Instances run elsewhere", Some(note))
+            let is_only_moved = restarts.iter().all(|(instance, _)| has_plan(instance, PlanKind::Move));
+            let text = if is_only_moved { "Instances were moved" } else { "Instances run elsewhere" };
+            step(StepProgress::Done, text, Some(note))
         }
         (_, 0) if needs_person && !can_move && !detail.instances.is_empty() => {
             step(StepProgress::Stuck, "No instance can restart elsewhere", None)
@@ -271,21 +288,32 @@ fn restart_step(clock: Stopwatch<'_>, detail: &MemberDetail) -> FailureStep {
 
 /// Renders the evidence behind the timeline.
 fn evidence(clock: PageTime, detail: &MemberDetail) -> Option<Markup> {
-    let record = current_record(detail)?;
+    let member = &detail.member;
+    // An attempt that is still open has no result yet, so the one before it counts.
+    let has_ended =
+        |record: &&FenceRecord| record.incarnation == member.incarnation && record.final_at.is_some();
+    let record = detail.records.iter().find(has_ended)?;
     let protocol = protocol_name(&record.provider);
     if record.status != RecordStatus::Fenced
         && let Some(reason) = &record.reason
     {
         let sentence = reason.sentence.as_deref()?;
-        let remedy = reason.remedy.as_deref().unwrap_or_default();
-        return Some(html! { (prose(sentence)) " " (prose(remedy)) });
+        // Once another proof is there or under way, the failure needs no remedy.
+        let remedy = member
+            .condition
+            .obstacle()
+            .filter(|code| reason.code == *code)
+            .map(|code| code.remedy_for(&member.name));
+        return Some(
+            html! { "Last attempt: " (prose(sentence)) @if let Some(remedy) = remedy { " " (prose(&remedy)) } },
+        );
     }
     let first = match record.way() {
         Way::PowerOff => record.first_off_at.as_deref()?,
         Way::Bar => {
             return (record.status == RecordStatus::Fenced).then(|| html! {
                 "Evidence: a majority of the servers has barred its " (record.target) ", and their promises to it have run out. "
-                "Nothing was switched off."
+                @if !may_have_been_switched_off(detail) { "Nothing was switched off." }
             });
         }
     };

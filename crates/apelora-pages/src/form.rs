@@ -96,14 +96,16 @@ impl FormAction {
             Self::Release => "Released.",
             Self::Cancel => "The window was cancelled.",
             Self::ConfirmOff => {
-                "Your confirmation is recorded. The server counts as off, and its instances restart elsewhere."
+                "Your confirmation is recorded. The server counts as off, and this page shows which instances restart."
             }
             Self::Trust => "The BMC is trusted again.",
             Self::EndBoot => "The server no longer counts as booting, so it may be switched off.",
             Self::Dismiss => "The warning is dismissed.",
-            Self::StartWork => "The work has begun. The server is not switched off before you end it.",
+            Self::StartWork => {
+                "The server is locked. Apelora does not switch it off before you end the work."
+            }
             Self::EndWork => {
-                "The work has ended. Once it has no power lock left, the server is switched off if it fails."
+                "The work has ended. Once no power lock is left, Apelora may act on a failure of the server."
             }
             Self::Enable => "Protection is enabled. The leading worker follows with its next pass.",
             Self::Disable => {

@@ -22,7 +22,7 @@ fn description(guard: Guard) -> &'static str {
         Guard::Lab => "It is not a lab server, or those are allowed",
         Guard::OwnHost => "The worker does not run on it",
         Guard::Proof => "It is not proven off yet",
-        Guard::PowerLock => "No power lock keeps it on",
+        Guard::PowerLock => "It has no power lock",
         Guard::EverOnline => "It has been online before",
         Guard::SecondView => "A second server reports the same",
         Guard::Healing => "The cluster does not restart instances itself",

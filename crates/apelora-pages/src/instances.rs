@@ -81,7 +81,7 @@ pub fn instances(viewer: &Viewer, status: &Status, all: &Instances, filter: &Ins
         @if !matching.is_empty() {
             section #instances.card {
                 h2 { (count(matching.len(), "instance")) (pager.position()) }
-                (table(status, pager.visible, true))
+                (table(status, all, pager.visible, true))
                 (causes(status, pager.visible))
             }
         } @else if !all.instances.is_empty() {
@@ -136,15 +136,15 @@ pub(crate) fn card(status: &Status, all: &Instances, name: &str) -> Markup {
         section #instances.card {
             h2 { "Its instances" }
             @match matching.chunks(PAGE_SIZE).next() {
-                Some(visible) => (table(status, visible, false)),
-                None => p.quiet { "No instance is on it." },
+                Some(visible) => (table(status, all, visible, false)),
+                None => p.quiet { @if all.current { "No instance is on it." } @else { "Not known." } },
             }
             @if matching.len() > PAGE_SIZE { p { a href=(filter.url("")) { "All " (matching.len()) " instances" } } }
         }
     }
 }
 
-fn table(status: &Status, instances: &[&PlacedInstance], has_servers: bool) -> Markup {
+fn table(status: &Status, all: &Instances, instances: &[&PlacedInstance], has_servers: bool) -> Markup {
     html! {
         table.stacked {
             thead { tr {
@@ -157,7 +157,9 @@ fn table(status: &Status, instances: &[&PlacedInstance], has_servers: bool) -> M
                         td data-label="Project" { (instance.project) }
                         @if has_servers { td data-label="Server" { a href=(server_url(&instance.member)) { (instance.member) } } }
                         td data-label="State" { (activity(status, instance)) }
-                        td.long data-label="After a failure" { (outlook(status, instance)) }
+                        td.long data-label="After a failure" {
+                            @if all.current { (outlook(status, instance)) } @else { span.quiet { "not known" } }
+                        }
                     }
                 }
             }

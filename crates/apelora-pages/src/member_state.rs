@@ -49,6 +49,7 @@ pub(crate) fn tone_and_label(status: &Status, member: &Member) -> (Tone, &'stati
         MemberState::Silent if is_in_evacuation(member) => (Tone::Wait, "Silent, evacuated"),
         MemberState::Silent => (Tone::Wait, "Silent"),
         MemberState::Booting => (Tone::Wait, "Booting"),
+        MemberState::Locked if has_failed(status, member) => (Tone::Wait, "Silent, locked"),
         MemberState::Locked if is_only_shutting_down(member) => (Tone::Wait, "Shutting down"),
         MemberState::Locked if is_alive(member) => (Tone::Wait, "Planned work"),
         MemberState::Locked => (Tone::Wait, "Silent, planned work"),
@@ -88,17 +89,25 @@ pub(crate) fn is_alive(member: &Member) -> bool {
     member.status.as_ref().is_some_and(ListedStatus::is_alive)
 }
 
-/// Whether the member has failed, or may have. A server that is silent during planned work has not.
-pub(crate) fn has_failed(member: &Member) -> bool {
+/// Whether a reading of the member's BMC still describes it. An older one may be from before its failure.
+pub(crate) fn is_reading_current(member: &Member, age_secs: f64) -> bool {
+    const FRESH_SECS: f64 = 15.0;
+    is_alive(member) || (member.status.is_some() && age_secs <= FRESH_SECS)
+}
+
+/// Whether the member has failed, or may have. A server that is silent during planned work has not, but one
+/// that was locked after its failure has.
+pub(crate) fn has_failed(status: &Status, member: &Member) -> bool {
+    let is_planned = || member.held && status.server(&member.name).is_some_and(|server| server.planned_work);
     match member.condition.state {
         MemberState::NotProvenOff
         | MemberState::ProvenOff
         | MemberState::RestartingElsewhere
         | MemberState::BeingSwitchedOff
         | MemberState::Booting => true,
-        MemberState::Silent => !member.held,
-        MemberState::Locked
-        | MemberState::Unprotected
+        MemberState::Silent => !is_planned(),
+        MemberState::Locked => !is_alive(member) && !is_planned(),
+        MemberState::Unprotected
         | MemberState::Evacuated
         | MemberState::Unknown
         | MemberState::NotAMember

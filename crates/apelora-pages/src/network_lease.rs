@@ -1,6 +1,7 @@
 //! The card "Network lease" of a server's page.
 
-use apelora_api::{Member, NetworkLease, OpenEnum, ServerStatus, Unarmed, Valve};
+use apelora_api::{Member, NetworkLease, OpenEnum, ServerStatus, Status, Unarmed, Valve};
+use apelora_fencing::condition::MemberState;
 use maud::{Markup, html};
 
 use crate::documents;
@@ -32,13 +33,26 @@ pub(crate) fn valve(lease: &NetworkLease) -> Markup {
 }
 
 /// Tells a person who works on a running server whether its cables may be pulled.
-pub(crate) fn work_advice(member: &Member) -> Markup {
+pub(crate) fn work_advice(status: &Status, member: &Member) -> Markup {
+    let would_close = |server: &&ServerStatus| {
+        matches!(server.state, MemberState::Healthy | MemberState::Unprotected | MemberState::Evacuated)
+            && server
+                .network_lease
+                .as_ref()
+                .is_some_and(|lease| lease.needs_locked_peers && !lease.is_released)
+    };
+    let dependants: Vec<_> =
+        status.servers.iter().filter(would_close).map(|server| server.name.as_str()).collect();
     html! {
         @match member.network_lease.as_ref().filter(|lease| is_alive(member) || lease.is_barred()) {
             Some(lease) if lease.tells_reboot() => p { b { (prose(&sentence(&lease.clause))) } },
             Some(lease) if lease.is_barred() => p {
                 b { "The lock cannot reach its agent." }
                 " If that knows of its bar already, it reboots the server within three minutes."
+            },
+            Some(lease) if lease.is_released && !dependants.is_empty() => p {
+                b { "Do not pull its cables yet." } " Without the locked servers, " (join(&dependants))
+                " would lose the network lease. Wait here until that is released too."
             },
             Some(lease) if lease.is_released => p { "Its network lease is released, so you may pull its cables." },
             Some(lease) => p {

@@ -6,7 +6,6 @@ use apelora_api::{
 };
 use apelora_fencing::Way;
 use apelora_fencing::condition::MemberState;
-use apelora_fencing::guard::Guard;
 use apelora_fencing::proof::PowerState;
 use apelora_maintenance::entry_types::POWER_LOCK;
 use maud::{Markup, html};
@@ -15,11 +14,14 @@ use crate::failure_timeline::{self, protocol_name};
 use crate::form::{FormAction, HoldPermissions, submit, text_field};
 use crate::headline::Headline;
 use crate::layout::{Section, Viewer};
-use crate::member_state::{self, Tone, badge, has_failed, is_alive, is_only_shutting_down};
+use crate::lock_text::{self, fencing_verb};
+use crate::member_state::{
+    self, Tone, badge, has_failed, is_alive, is_only_shutting_down, is_reading_current,
+};
+use crate::server_summary::old_reading;
 use crate::state_timeline::{self, TimelineSpan};
 use crate::text::{count, node_url, prose, shell_quote, url_encode, user_name, user_text};
-use crate::time_format::PageTime;
-use crate::{failure_actions, guards, incidents, instances, network_lease, server_summary, verdict};
+use crate::{failure_actions, incidents, instances, network_lease, server_decision, server_summary, verdict};
 
 /// The durations that the form offers for planned work, in hours.
 const WORK_HOURS: [u8; 5] = [1, 2, 4, 8, 24];
@@ -76,12 +78,12 @@ pub fn server(viewer: &Viewer, page: &ServerPage<'_>, permissions: &ServerPermis
     let breadcrumbs = html! { a href=(Section::Servers.url()) { "Servers" } " / " (member.name) };
     let content = html! {
         (headline(status, detail).render(Some(breadcrumbs)))
-        @if let Some(server) = server { (server_summary::card(status, server, member)) }
+        @if let Some(server) = server { (server_summary::card(clock, status, server, member)) }
         (verdict::problems_with_actions(&findings, Some(&member.name), &actions))
         @if permissions.dismiss && findings.iter().any(|finding| finding.code == FindingCode::MayRunTwice) {
             (dismiss_card(viewer, member))
         }
-        @if may_confirm && !member.held { (confirmation_card(viewer, member)) }
+        @if may_confirm && !member.held { (confirmation_card(viewer, detail)) }
         @if !permissions.confirm_off && may_be_confirmed(member) && !member.held {
             section.card {
                 h2 { "Call an administrator" }
@@ -89,23 +91,23 @@ pub fn server(viewer: &Viewer, page: &ServerPage<'_>, permissions: &ServerPermis
             }
         }
         @if permissions.end_boot && may_be_booting(member) { (end_boot_card(viewer, member)) }
-        @if has_failed(member) { (failure_timeline::card(clock, detail, page.incidents, true)) }
+        @if has_failed(status, member) { (failure_timeline::card(clock, detail, page.incidents, true)) }
         @if findings.iter().all(|finding| finding.code != FindingCode::MayRunTwice) { (verdict::away(status.product, server.into_iter(), true)) }
-        @if member.has_work_lock() { (planned_work_card(viewer, member, &permissions.holds)) }
+        @if member.has_work_lock() { (planned_work_card(viewer, status, member, &permissions.holds)) }
         (instances::card(status, page.instances, &member.name))
-        @if let Some((server, node)) = server.zip(member.node_uuid.as_ref()) {
+        @if let Some((server, node)) = server.zip(member.node_uuid.as_ref()).filter(|_| detail.leader.sees_members()) {
             (server_summary::health_card(viewer, server, node, page.holds, &permissions.holds))
         }
         (verdict::notes(&findings, Some(&member.name)))
-        @if may_confirm && member.held { (failed_work_card(viewer, member)) }
+        @if may_confirm && member.held { (failed_work_card(viewer, detail)) }
         div.columns {
-            (decision_card(clock, detail))
+            (server_decision::card(clock, detail))
             (bmc_card(viewer, detail, permissions.trust))
         }
         (network_lease::card(member, server))
         (incidents::card(clock, &member.name, page.incidents))
         (state_timeline::card(&detail.leader, page.past_states, page.span))
-        @if !member.has_work_lock() { (planned_work_card(viewer, member, &permissions.holds)) }
+        @if !member.has_work_lock() { (planned_work_card(viewer, status, member, &permissions.holds)) }
         @if !detail.records.is_empty() {
             section #records.card {
                 @let others = Way::ALL.iter().filter(|way| way.provider().is_some());
@@ -151,10 +153,16 @@ fn headline(status: &Status, detail: &MemberDetail) -> Headline {
         MemberState::Locked if is_alive(member) && member.has_work_lock() => {
             return Headline::new(tone, format!("{name} runs. It is in planned work."));
         }
+        MemberState::Locked | MemberState::Silent if member.held && has_failed(status, member) => {
+            "is silent and locked"
+        }
         MemberState::Locked if is_only_shutting_down(member) => "shuts down or restarts",
         MemberState::Locked if is_alive(member) => "is in planned work",
         MemberState::Locked | MemberState::Silent if member.held => "is silent during planned work",
         MemberState::Locked | MemberState::Silent => "is silent",
+        MemberState::NotProvenOff if failure_timeline::may_have_been_switched_off(detail) => {
+            "is silent and not proven off"
+        }
         MemberState::NotProvenOff => "is silent and was not switched off",
         MemberState::ProvenOff | MemberState::RestartingElsewhere if member.is_cut_off() => "is cut off",
         MemberState::ProvenOff | MemberState::RestartingElsewhere => "is off",
@@ -169,56 +177,6 @@ fn headline(status: &Status, detail: &MemberDetail) -> Headline {
     if member.fenced { headline } else { headline.with_detail(member_state::explanation(member)) }
 }
 
-/// Shows which guards prevent a power-off.
-fn decision_card(clock: PageTime, detail: &MemberDetail) -> Markup {
-    let member = &detail.member;
-    // Do not list obvious reasons as problems, such as that the server is healthy or already off.
-    let (title, note, hidden_guards): (_, _, &[Guard]) = if member.is_cut_off() {
-        (
-            "Power-off",
-            "It was not switched off. Its network lease has ended, so it sends nothing, but it may still have power.",
-            &[Guard::Proof, Guard::Loop, Guard::Offline, Guard::Single, Guard::Mapping],
-        )
-    } else if member.fenced {
-        (
-            "Power-off",
-            "It is proven off, so it is not switched off again.",
-            &[Guard::Proof, Guard::Loop, Guard::Offline, Guard::Single],
-        )
-    } else if network_lease::is_barred(member) && member.condition.state == MemberState::BeingSwitchedOff {
-        (
-            "Power-off",
-            "It is not switched off. Its boot is barred, and its network lease is running out.",
-            &[Guard::Single, Guard::Mapping],
-        )
-    } else if is_alive(member) && !member.protected_by.is_empty() {
-        // Without a BMC, the network lease protects it.
-        ("Power-off", "It runs, so it is not switched off.", &[Guard::Offline, Guard::Mapping])
-    } else if is_alive(member) {
-        ("Power-off", "It runs, so it is not switched off.", &[Guard::Offline])
-    } else if member.condition.state == MemberState::BeingSwitchedOff {
-        ("Power-off", "It is being switched off.", &[Guard::Single])
-    } else if member.held {
-        ("Power-off", "It is locked, so it is not switched off.", &[Guard::PowerLock, Guard::Offline])
-    } else if member.condition.will_be_switched_off {
-        // The guard counts from the first listing as Offline, and the rest of the page from the last answer.
-        ("Power-off", "It is switched off when the countdown above ends.", &[Guard::Offline])
-    } else {
-        ("Why it is not switched off", "", &[])
-    };
-    html! {
-        section #decision.card {
-            h2 { (title) }
-            @if !note.is_empty() { p { (note) } }
-            (guards::list(&detail.guards, hidden_guards))
-            @match &member.last_judged {
-                Some(judgement) => p.quiet { "Decided " (clock.age_secs(judgement.age_secs)) " ago" },
-                None => p.quiet { "No worker has checked it yet." },
-            }
-        }
-    }
-}
-
 /// Whether the server's instances can restart only after an operator confirms that the server is off.
 fn may_be_confirmed(member: &Member) -> bool {
     let no_power_off_pending =
@@ -228,36 +186,38 @@ fn may_be_confirmed(member: &Member) -> bool {
 }
 
 /// Renders the card in which the user confirms that a failed server is off.
-fn confirmation_card(viewer: &Viewer, member: &Member) -> Markup {
+fn confirmation_card(viewer: &Viewer, detail: &MemberDetail) -> Markup {
     let is_refused = viewer.refused_form(FormAction::ConfirmOff, None).is_some();
     html! {
         section #confirm.card.grave data-keep[is_refused] {
-            h2 { "If you know that " (member.name) " is off" }
-            (confirmation(viewer, member))
+            h2 { "If you know that " (detail.member.name) " is off" }
+            (confirmation(viewer, detail))
         }
     }
 }
 
 /// Folds the confirmation away for a locked server, which is expected to be silent.
-fn failed_work_card(viewer: &Viewer, member: &Member) -> Markup {
+fn failed_work_card(viewer: &Viewer, detail: &MemberDetail) -> Markup {
     let is_refused = viewer.refused_form(FormAction::ConfirmOff, None).is_some();
     html! {
         section #confirm.card {
             details #stays-off open[is_refused] data-keep[is_refused] {
                 summary { "It does not come back, and its instances are needed" }
-                (confirmation(viewer, member))
+                (confirmation(viewer, detail))
             }
         }
     }
 }
 
 /// Renders the button that opens the confirmation in a dialog. After a refusal, the form is shown inline instead.
-fn confirmation(viewer: &Viewer, member: &Member) -> Markup {
+fn confirmation(viewer: &Viewer, detail: &MemberDetail) -> Markup {
+    let member = &detail.member;
     let name = &member.name;
     html! {
         p {
-            "You pulled its cables, or you see that it has no power."
+            "You pulled its power cables, or you see that it has no power."
             @if member.instances.restart > 0 { " Then its instances can restart elsewhere." }
+            @if detail.leader.dry_run == Some(true) { " Nothing restarts before the dry run ends." }
         }
         @if viewer.refused_form(FormAction::ConfirmOff, None).is_some() {
             (confirmation_form(viewer, member))
@@ -276,10 +236,11 @@ fn confirmation_form(viewer: &Viewer, member: &Member) -> Markup {
     let refused = viewer.refused_form(FormAction::ConfirmOff, None);
     let power = member.power.as_ref().filter(|power| power.state.known().is_some_and(PowerState::is_running));
     let (restart, danger) = match member.instances.restart {
-        1 => ("Its instance restarts elsewhere.".to_owned(), "it runs twice, and its"),
-        number => {
-            (format!("Its {} restart elsewhere.", count(number, "instance")), "they run twice, and their")
-        }
+        1 => ("Its instance can then restart elsewhere.".to_owned(), "it runs twice, and its"),
+        number => (
+            format!("Its {} can then restart elsewhere.", count(number, "instance")),
+            "they run twice, and their",
+        ),
     };
     html! {
         p {
@@ -340,7 +301,7 @@ fn end_boot_card(viewer: &Viewer, member: &Member) -> Markup {
         section #boot.card {
             details #end-boot open[refused.is_some()] data-keep[refused.is_some()] {
                 summary { "It hangs and does not boot" }
-                p { "Then " (member.name) " can be switched off, and its instances restart elsewhere." }
+                p { "Then " (member.name) " counts as failed. It can be " (fencing_verb(member)) ", so that its instances can restart elsewhere." }
                 form.row method="post" {
                     (text_field(refused, "reason", "How do you know?", "its console shows a firmware error"))
                     (submit(FormAction::EndBoot, "", "It does not boot"))
@@ -351,7 +312,12 @@ fn end_boot_card(viewer: &Viewer, member: &Member) -> Markup {
 }
 
 /// Renders the "Planned work" section: the server's power locks, and forms to add or release one.
-fn planned_work_card(viewer: &Viewer, member: &Member, permissions: &HoldPermissions) -> Markup {
+fn planned_work_card(
+    viewer: &Viewer,
+    status: &Status,
+    member: &Member,
+    permissions: &HoldPermissions,
+) -> Markup {
     let clock = viewer.clock();
     // Each person has a lock of their own.
     let may_begin = member.work_locks().all(|lock| lock.asserted_by != viewer.name)
@@ -360,7 +326,7 @@ fn planned_work_card(viewer: &Viewer, member: &Member, permissions: &HoldPermiss
     html! {
         @if member.has_work_lock() || may_begin {
             section #work.card {
-                h2 { "Planned work" }
+                h2 { @if has_failed(status, member) { "Power lock" } @else { "Planned work" } }
                 @for lock in member.work_locks() {
                     @let PowerLock { entry_uuid, reason, asserted_at, until, overdue, .. } = lock;
                     div.lock id=(format!("lock-{entry_uuid}")) {
@@ -374,8 +340,8 @@ fn planned_work_card(viewer: &Viewer, member: &Member, permissions: &HoldPermiss
                     }
                 }
                 @if member.has_work_lock() {
-                    p #locked.quiet { "It is not switched off while it has a power lock, even if it fails." }
-                    (network_lease::work_advice(member))
+                    p #locked.quiet { (lock_text::effect(member)) }
+                    (network_lease::work_advice(status, member))
                 }
                 @if may_begin { (start_work_form(viewer, member)) }
             }
@@ -395,11 +361,16 @@ fn start_work_form(viewer: &Viewer, member: &Member) -> Markup {
                 p { "Restart it, switch it off, unplug it: Apelora does not switch it off before you end the work." }
             }
             @if member.network_lease.is_some() {
-                p { "Before you unplug it, wait until this page says that its network lease is released." }
+                p { "Before you unplug it, wait until this page says that you may pull its cables." }
             }
-            p.quiet {
-                "Its instances stop with the server. This command moves them away first: "
-                code { "apelora member work start " (shell_quote(&member.name)) " --reason WHY --evacuate" }
+            @if is_alive(member) {
+                p.quiet {
+                    "Its instances stop with the server, and can restart elsewhere once it is proven off. "
+                    "This command first moves away those that can move: "
+                    code { "apelora member work start " (shell_quote(&member.name)) " --reason WHY --evacuate" }
+                }
+            } @else if !member.has_work_lock() {
+                p.quiet { (lock_text::effect(member)) }
             }
             form.row method="post" {
                 (text_field(refused, "reason", "What work are you doing?", "new disk, HW-3801"))
@@ -434,7 +405,7 @@ pub fn is_switched_off_on_release(member: &Member) -> bool {
 fn end_work_form(viewer: &Viewer, member: &Member, lock: &PowerLock) -> Markup {
     if lock.evacuated {
         return html! {
-            p { "Its instances were moved away. This command ends the work and brings them back:" }
+            p { "It was evacuated for this work. This command ends the work and restores it:" }
             pre { code { "apelora member work stop " (shell_quote(&member.name)) } }
         };
     }
@@ -450,10 +421,10 @@ fn end_work_form(viewer: &Viewer, member: &Member, lock: &PowerLock) -> Markup {
             }
             @if would_switch_off {
                 @let when = if member.is_shutting_down() { "when its boot time has passed" } else { "at once, even while it boots" };
-                p { (member.name) " does not answer. Without the lock it is switched off " (when) "." }
+                p { (member.name) " does not answer. Without the lock it can be " (fencing_verb(member)) " " (when) "." }
                 label.tick {
                     input type="checkbox" name="switch_off" value="true" required;
-                    "It has failed and nobody works on it: switch it off."
+                    "It has failed and nobody works on it: it may be " (fencing_verb(member)) "."
                 }
             }
             div.actions { (submit(FormAction::EndWork, "", "End the work")) }
@@ -492,12 +463,14 @@ fn bmc_card(viewer: &Viewer, detail: &MemberDetail, may_trust: bool) -> Markup {
                 dt { "Hardware" } dd { @match &entry.uuid { Some(uuid) => code.long { (uuid) }, None => "not known" } }
                 dt { "Power" } dd {
                     @match &member.power {
+                        Some(power) if !is_reading_current(member, power.age_secs) => (old_reading(clock, &power.state.to_string(), power.age_secs)),
                         Some(power) => { (power_badge(power.state.known(), &power.state.to_string())) span.quiet { " read " (clock.age_secs(power.age_secs)) " ago" } }
-                        None => span.quiet { "not read yet" },
+                        None => span.quiet { @if member.check.is_some() { "not known" } @else { "not read yet" } },
                     }
                 }
                 dt { "Last check" } dd {
                     @match &member.check {
+                        Some(check) if check.good && !is_reading_current(member, check.age_secs) => (old_reading(clock, "good", check.age_secs)),
                         Some(check) => {
                             @match &check.reason {
                                 None => (badge(Tone::Fine, "good")),
@@ -513,7 +486,7 @@ fn bmc_card(viewer: &Viewer, detail: &MemberDetail, may_trust: bool) -> Markup {
                 }
             }
             @if member.distrusted {
-                p { (badge(Tone::Wrong, "Not trusted")) " It said Off while the cluster saw the server run. Correct its cables or its entry in the BMC map." }
+                p { (badge(Tone::Wrong, "Not trusted")) " It contradicted what the cluster saw, so it may belong to another server. Correct its cables or its entry in the BMC map." }
                 @if may_trust {
                     details #trust open[refused.is_some()] data-keep[refused.is_some()] {
                         summary { "It is corrected" }

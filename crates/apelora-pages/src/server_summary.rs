@@ -9,6 +9,7 @@ use crate::form::{FormAction, HoldPermissions, submit};
 use crate::layout::Viewer;
 use crate::member_state::{self, Tone, badge};
 use crate::text::{join, node_url};
+use crate::time_format::PageTime;
 use crate::verdict;
 
 /// Returns the tone and name of the health that the server's BMC reports, if that is a warning or worse.
@@ -26,7 +27,7 @@ pub(crate) fn immovable(server: &ServerStatus) -> String {
 }
 
 /// Renders the summary.
-pub(crate) fn card(status: &Status, server: &ServerStatus, member: &Member) -> Markup {
+pub(crate) fn card(clock: PageTime, status: &Status, server: &ServerStatus, member: &Member) -> Markup {
     let (tone, label) = member_state::tone_and_label(status, member);
     html! {
         section #summary.card {
@@ -40,18 +41,33 @@ pub(crate) fn card(status: &Status, server: &ServerStatus, member: &Member) -> M
                 }
                 div {
                     dt { "Hardware health" }
-                    dd {
-                        @match (bad_health(server), &server.health) {
-                            (Some((tone, label)), _) => (badge(tone, label)),
-                            (None, Some(OpenEnum::Known(_))) => (badge(Tone::Fine, "OK")),
-                            (None, Some(OpenEnum::Other(name))) => (name),
-                            (None, None) => span.quiet { "not reported" },
-                        }
-                    }
+                    dd { (health(clock, server, member)) }
                 }
             }
         }
     }
+}
+
+fn health(clock: PageTime, server: &ServerStatus, member: &Member) -> Markup {
+    let is_unread = member.power.is_none() && member.check.as_ref().is_some_and(|check| !check.good);
+    let (tone, label) = match (bad_health(server), &server.health) {
+        _ if is_unread || member.status.is_none() => return html! { span.quiet { "not known" } },
+        (Some(bad), _) => bad,
+        (None, Some(OpenEnum::Known(_))) => (Tone::Fine, "OK"),
+        (None, Some(OpenEnum::Other(name))) => (Tone::Wait, name.as_str()),
+        (None, None) => return html! { span.quiet { "not reported" } },
+    };
+    match &member.power {
+        Some(power) if !member_state::is_reading_current(member, power.age_secs) => {
+            old_reading(clock, label, power.age_secs)
+        }
+        _ => badge(tone, label),
+    }
+}
+
+/// Shows a reading that may no longer hold, without a colour.
+pub(crate) fn old_reading(clock: PageTime, label: &str, age_secs: f64) -> Markup {
+    html! { span.quiet { "was " (label) " " (clock.age_secs(age_secs)) " ago" } }
 }
 
 /// Offers a hold for a server whose BMC reports bad health. `holds` are those of the server's node.
@@ -73,7 +89,7 @@ pub(crate) fn health_card(
                 @if is_held {
                     p { "It has " a href=(node_url(node_uuid)) { "a hold for a hardware failure" } "." }
                 } @else {
-                    p { "Look for the cause on the BMC's own pages. A hold marks the server as out of service; its instances keep running." }
+                    p { "Look for the cause on the BMC's own pages. A hold marks the server as out of service, and stops no instance." }
                     form.row method="post" {
                         input type="hidden" name="type" value=(HARDWARE_FAILURE);
                         label.wide {

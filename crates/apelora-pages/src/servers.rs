@@ -25,9 +25,9 @@ pub(crate) const DENSE_GRID_MIN: usize = 25;
 const SAME_CAUSE_MIN: usize = 12;
 
 /// Returns the names of the failed servers that are shown in detail on the Servers page.
-pub fn failures(members: &Members) -> Vec<&str> {
+pub fn failures<'a>(status: &Status, members: &'a Members) -> Vec<&'a str> {
     let mut failed: Vec<&Member> =
-        members.members.iter().filter(|member| member_state::has_failed(member)).collect();
+        members.members.iter().filter(|member| member_state::has_failed(status, member)).collect();
     failed.sort_by_key(|member| (!member.condition.needs_person, member.condition.state));
     failed.iter().take(MAX_TIMELINES).map(|member| member.name.as_str()).collect()
 }
@@ -77,13 +77,16 @@ pub fn servers(viewer: &Viewer, page: &ServersPage<'_>) -> String {
         (verdict::headline(status).render(None))
         (verdict::problems_with_actions(&findings, None, &actions))
         @for failed in page.failures { (failure_timeline::card(clock, &failed.detail, page.incidents, false)) }
-        (verdict::away(status.product, status.servers.iter().filter(is_reported), true))
         (server_grid(status, &members.members))
+        (verdict::away(status.product, status.servers.iter().filter(is_reported), true))
         (simulation::form(viewer, page.simulated))
         (verdict::notes(&findings, None))
         (state_timeline::card(&members.leader, page.past_states, page.span))
         (recent_events::card(clock, page.audit_rows))
-        p.quiet { (prose(&leader_summary(&members.leader))) }
+        @let leader = html! { p.quiet { (prose(&leader_summary(&members.leader))) } };
+        @if members.leader.problem.is_some() {
+            details #worker-errors { summary { "The worker's errors" } (leader) }
+        } @else { (leader) }
     };
     viewer.page(Some(Section::Servers), "Servers", &content)
 }
@@ -118,7 +121,7 @@ fn server_grid(status: &Status, members: &[Member]) -> Markup {
     }
     by_cause.retain(|_, group| group.len() >= SAME_CAUSE_MIN);
     large.retain(|(server, _)| !by_cause.values().flatten().any(|grouped| grouped.name == server.name));
-    large.sort_by_key(|(_, member)| !member_state::has_failed(member));
+    large.sort_by_key(|(_, member)| !member_state::has_failed(status, member));
     let with_immovable: Vec<_> = small.iter().filter(|(server, _)| !server.immovable.is_empty()).collect();
     html! {
         section #fleet {
@@ -156,16 +159,16 @@ fn cell(status: &Status, server: &ServerStatus, member: &Member) -> Markup {
     let (tone, label) = member_state::tone_and_label(status, member);
     let cell_tone = if tone == Tone::Fine && !server.protected { Tone::Wait } else { tone };
     html! {
-        a.(cell_tone.class()).failed[member_state::has_failed(member)] href=(server_url(&server.name)) title=(member_state::explanation(member)) {
+        a.(cell_tone.class()).failed[member_state::has_failed(status, member)] href=(server_url(&server.name)) title=(member_state::explanation(member)) {
             span.name { span { (server.name) } (badge(tone, label)) }
             // The badge of a failed server says more than that it is not protected.
-            @if !member_state::has_failed(member) { span.line { (verdict::protection(server)) } }
+            @if !member_state::has_failed(status, member) { span.line { (verdict::protection(server)) } }
             span.line.quiet {
                 (count(server.instances, "instance"))
                 @if !server.immovable.is_empty() { "; " (immovable(server)) }
             }
             @if let Some(lease) = &member.network_lease { span.line { "Valve: " (network_lease::valve(lease)) } }
-            @if let Some((tone, health)) = bad_health(server) { span.line { "Hardware health: " (badge(tone, health)) } }
+            @if let Some((tone, health)) = bad_health(server).filter(|_| member.status.is_some()) { span.line { "Hardware health: " (badge(tone, health)) } }
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The Settings page.
 
-use apelora_api::{OpenEnum, Setting, Settings, Target};
+use apelora_api::{MapEntry, OpenEnum, Setting, Settings, Target};
 use apelora_fencing::status::{MapCondition, ValueSource};
 use maud::{Markup, html};
 
@@ -37,38 +37,29 @@ pub fn settings(
     if viewer.findings_on_holds.is_some() {
         let headline = Headline::new(Tone::Fine, "This site keeps holds, and has no cluster.");
         let content =
-            html! { (headline.render(None)) (targets) (table("server", "This server", &settings.server)) };
+            html! { (headline.render(None)) (targets) (card("server", "This server", &settings.server)) };
         return viewer.page(Some(Section::Settings), "Settings", &content);
     }
     let content = html! {
         (headline(settings).render(None))
-        (switch::card(viewer, &settings.leader, permissions))
+        (switch::card(viewer, settings, permissions))
         (targets)
         section #map.card {
             h2 { "BMCs of the servers" }
             @if settings.map_entries.is_empty() {
                 p.quiet { "The BMC map has no entries." }
             } @else {
-                table.stacked {
-                    thead { tr { th { "Server" } th { "BMC" } th { "Hardware" } th { "Secrets, by name" } } }
-                    tbody {
-                        @for entry in &settings.map_entries {
-                            tr {
-                                th scope="row" { a href=(server_url(&entry.member)) { (entry.member) } }
-                                td data-label="BMC" { (protocol_name(&entry.provider)) " · " span.long { (entry.target) } }
-                                td data-label="Hardware" { @if let Some(uuid) = &entry.uuid { code.long { (uuid) } } }
-                                td data-label="Secrets" { @for secret in &entry.secrets { code.long { (secret) } " " } }
-                            }
-                        }
-                    }
+                details #map-entries {
+                    summary { "Their addresses, hardware and secrets" }
+                    (map_table(&settings.map_entries))
                 }
             }
             @if let Some(digest) = settings.map.as_ref().and_then(|map| map.sha256.as_ref()) {
                 p.quiet { "SHA-256 of the file: " code.long { (digest) } }
             }
         }
-        (table("worker", "Worker", &settings.worker))
-        (table("server", "This server", &settings.server))
+        (card("worker", "Worker", &settings.worker))
+        (card("server", "This server", &settings.server))
     };
     viewer.page(Some(Section::Settings), "Settings", &content)
 }
@@ -79,6 +70,10 @@ fn headline(settings: &Settings) -> Headline {
         return Headline::new(Tone::Wait, "No worker has reported its settings yet.")
             .with_detail(settings.leader.sentence.as_str());
     };
+    if !settings.leader.current {
+        return Headline::new(Tone::Wait, "The worker's settings and the BMC map may be outdated.")
+            .with_detail(settings.leader.sentence.as_str());
+    }
     let valid = format!("The BMC map is valid and names the BMCs of {entries}.");
     let (tone, title) = match map.condition.known() {
         Some(MapCondition::Valid) => (Tone::Fine, valid.as_str()),
@@ -89,28 +84,61 @@ fn headline(settings: &Settings) -> Headline {
     problems.fold(Headline::new(tone, title), |headline, problem| headline.with_detail(sentence(problem)))
 }
 
-fn table(id: &str, title: &str, settings: &[Setting]) -> Markup {
+fn map_table(entries: &[MapEntry]) -> Markup {
+    html! {
+        table.stacked {
+            thead { tr { th { "Server" } th { "BMC" } th { "Hardware" } th { "Secrets, by name" } } }
+            tbody {
+                @for entry in entries {
+                    tr {
+                        th scope="row" { a href=(server_url(&entry.member)) { (entry.member) } }
+                        td data-label="BMC" { (protocol_name(&entry.provider)) " · " span.long { (entry.target) } }
+                        td data-label="Hardware" { @if let Some(uuid) = &entry.uuid { code.long { (uuid) } } }
+                        td data-label="Secrets" { @for secret in &entry.secrets { code.long { (secret) } " " } }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Renders the settings of one process. Those that nobody has set are folded away.
+fn card(id: &str, title: &str, settings: &[Setting]) -> Markup {
+    let (defaults, chosen): (Vec<_>, Vec<_>) =
+        settings.iter().partition(|it| it.source == ValueSource::Default);
     html! {
         @if !settings.is_empty() {
             section.card id=(id) {
                 h2 { (title) }
-                table.stacked.settings {
-                    thead { tr { th { "Setting" } th { "Value" } th { "From" } th { "Meaning" } } }
-                    tbody {
-                        @for setting in settings {
-                            @let documented = key_and_meaning(&setting.name);
-                            tr {
-                                th scope="row" {
-                                    @if let Some((key, _)) = documented { code.long { (key) } br; }
-                                    code.long.quiet { (setting.name) }
-                                }
-                                td data-label="Value" {
-                                    @if setting.value.is_empty() { span.quiet { "not set" } } @else { span.long { (setting.value) } }
-                                }
-                                td data-label="From" { (source_label(&setting.source)) }
-                                td.quiet.long { @if let Some((_, meaning)) = documented { (prose(meaning)) } }
-                            }
+                @if !chosen.is_empty() { (table(&chosen)) }
+                @if !defaults.is_empty() {
+                    details id={ (id) "-defaults" } {
+                        summary { (count(defaults.len(), "setting")) " with the default value" }
+                        (table(&defaults))
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn table(settings: &[&Setting]) -> Markup {
+    html! {
+        table.stacked.settings {
+            thead { tr { th { "Setting" } th { "Value" } th { "From" } th { "Meaning" } } }
+            tbody {
+                @for setting in settings {
+                    @let documented = key_and_meaning(&setting.name);
+                    tr {
+                        th scope="row" {
+                            @if let Some((key, _)) = documented { code.long { (key) } br; }
+                            code.long.quiet { (setting.name) }
                         }
+                        td data-label="Value" {
+                            @if setting.value.is_empty() { span.quiet { "not set" } } @else { span.long { (setting.value) } }
+                        }
+                        td data-label="From" { (source_label(&setting.source)) }
+                        td.quiet.long { @if let Some((_, meaning)) = documented { (prose(meaning)) } }
                     }
                 }
             }

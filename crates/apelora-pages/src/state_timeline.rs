@@ -74,12 +74,12 @@ struct Segment {
 const fn class_and_label(state: MemberState) -> Option<(&'static str, &'static str)> {
     match state {
         MemberState::Healthy | MemberState::Unprotected => Some(("fine", "running")),
-        MemberState::Evacuated | MemberState::Locked => Some(("work", "planned work")),
+        MemberState::Evacuated | MemberState::Locked => Some(("work", "locked or evacuated")),
         MemberState::Silent | MemberState::Booting | MemberState::BeingSwitchedOff => {
             Some(("wait", "silent"))
         }
         MemberState::NotProvenOff => Some(("wrong", "not proven off")),
-        MemberState::ProvenOff | MemberState::RestartingElsewhere => Some(("off", "off")),
+        MemberState::ProvenOff | MemberState::RestartingElsewhere => Some(("off", "off or cut off")),
         MemberState::Unknown | MemberState::NotAMember => None,
     }
 }
@@ -135,7 +135,7 @@ pub(crate) fn card(leader: &Leader, states: &[PastState], span: Option<TimelineS
                         }
                     }
                     p.key {
-                        @for (class, label) in [("fine", "running"), ("wait", "silent"), ("wrong", "not proven off"), ("off", "off"), ("work", "planned work")] {
+                        @for (class, label) in [("fine", "running"), ("wait", "silent"), ("wrong", "not proven off"), ("off", "off or cut off"), ("work", "locked or evacuated")] {
                             span { i.(class) {} (label) }
                         }
                     }

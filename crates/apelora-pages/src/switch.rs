@@ -1,28 +1,32 @@
 //! The card of the Settings page that enables and disables protection.
 
-use apelora_api::Leader;
+use apelora_api::Settings;
 use maud::{Markup, html};
 
 use crate::form::{FormAction, submit, text_field};
-use crate::layout::Viewer;
+use crate::layout::{Section, Viewer};
 use crate::member_state::{Tone, badge};
 use crate::settings::SettingsPermissions;
 
 /// Renders the card. Without a recent report of the leader, it offers both changes.
-pub(crate) fn card(viewer: &Viewer, leader: &Leader, permissions: SettingsPermissions) -> Markup {
-    let dry_run = leader.dry_run.filter(|_| leader.current);
+pub(crate) fn card(viewer: &Viewer, settings: &Settings, permissions: SettingsPermissions) -> Markup {
+    let leader = &settings.leader;
+    let dry_run = settings.next_dry_run.or(leader.dry_run).filter(|_| leader.current);
     html! {
         section #protection.card {
             h2 { "Protection" }
             p {
                 @match dry_run {
-                    Some(false) => { (badge(Tone::Fine, "Enabled")) " A failed server is switched off, and its instances restart elsewhere." }
+                    Some(false) => {
+                        (badge(Tone::Fine, "Enabled")) " If " a href=(Section::Servers.url()) { "a protected server" }
+                        " fails, Apelora restarts its movable instances elsewhere."
+                    }
                     Some(true) => { (badge(Tone::Wait, "Dry run")) " Nothing is switched off or restarted." }
                     None => { (badge(Tone::Wrong, "Not known")) " No leading worker has reported lately." }
                 }
             }
             @if permissions.enable && dry_run != Some(false) {
-                (form(viewer, FormAction::Enable, "Enable protection", "A server that has failed already is switched off at once."))
+                (form(viewer, FormAction::Enable, "Enable protection", "A server that has failed already may be switched off at once."))
             }
             @if permissions.disable && dry_run != Some(true) {
                 (form(viewer, FormAction::Disable, "Disable protection", "Until somebody enables it again, every failure needs a person."))

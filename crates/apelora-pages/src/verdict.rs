@@ -109,9 +109,12 @@ pub(crate) fn away<'a>(
                 p { (names(&server.away)) }
                 @if product == Product::OldLxd {
                     p { (prose(&format!("They can stay where they are. To return one, {}.", return_by_hand(&server.name)))) }
+                } @else if server.stays_away.len() == server.away.len() {
+                    p { "They stay where they are: they are ephemeral or protected from starts, so they must not be stopped for a move." }
                 } @else {
-                    p { "They can stay where they are. This command shows a plan, and brings them back:" }
+                    p { "They can stay where they are. This command shows a plan, and brings back those that can move:" }
                     pre { code { "apelora member move-back " (shell_quote(&server.name)) } }
+                    @if !server.stays_away.is_empty() { p.quiet { "It does not move " (names(&server.stays_away)) } }
                 }
                 @if links_to_incident { p { a href=(incident_url(&server.name)) { "What happened to " (server.name) } } }
             }
@@ -185,6 +188,9 @@ fn urgency(finding: &Finding) -> Markup {
         (Some(Level::Protected), _) => html! {},
         (Some(Level::Down), true) => badge(Tone::Wrong, "Needs you"),
         (Some(Level::AtRisk), true) => badge(Tone::Wait, "At risk"),
+        (Some(Level::Down), false) if finding.code == FindingCode::LockedAndSilent => {
+            badge(Tone::Wait, "Locked")
+        }
         (Some(Level::Down), false) => badge(Tone::Wait, "Under way"),
         (Some(Level::AtRisk), false) => badge(Tone::Wait, "For now"),
         (Some(Level::Unknown) | None, _) => badge(Tone::Wrong, "Not known"),
@@ -213,7 +219,9 @@ mod tests {
             let spans = kind.runbook.map(|(_, path)| documents::tests::code_spans(path)).unwrap_or_default();
             let mut commands = kind.remedy.split('`').skip(1).step_by(2);
             spans.iter().any(|span| span == kind.code)
-                || commands.any(|command| spans.iter().any(|span| span.contains(command)))
+                || commands.any(|command| {
+                    spans.iter().any(|span| span.contains(command.trim_end_matches(" MEMBER")))
+                })
         };
         let lacking = kinds().filter(|kind| !kind.remedy.is_empty() && !helps(kind));
         assert_eq!(lacking.map(|kind| (kind.code, kind.runbook)).collect::<Vec<_>>(), []);
@@ -246,5 +254,7 @@ mod tests {
                 "{card}"
             );
         }
+        let ephemeral = ServerStatus { stays_away: server.away.clone(), ..server };
+        assert!(!away(Product::Incus, [&ephemeral].into_iter(), false).into_string().contains("move-back"));
     }
 }

@@ -12,6 +12,7 @@ mod holds;
 mod instances;
 mod network_lease;
 mod node;
+mod promises;
 mod release;
 mod samples;
 mod server;

@@ -74,7 +74,7 @@ fn a_locked_server_that_reboots_is_planned_work() {
         &[finding("planned_work", "at_risk", false, "s2")],
     );
     let detail = MemberDetail { member: locked, ..recorded("member.json") };
-    assert!(failures(&members).is_empty());
+    assert!(failures(&status, &members).is_empty());
     let mut trail: AuditTrail = recorded("audit.json");
     let hold = trail.audit.iter_mut().find(|row| row.member.is_none()).unwrap();
     hold.evidence = Some(json!({"entry": {"type": "power_lock", "reason": reason}}));

@@ -10,19 +10,20 @@ use crate::samples::{
 
 #[test]
 fn the_servers_page_tells_a_failure() {
-    let detail = failed_server();
+    let mut detail = failed_server();
+    detail.first_attempt_at = Some(detail.records[0].intent_at.clone());
     let members = cluster(vec![
         member("s1", "healthy", "healthy"),
         member("s2", "unprotected", "running, but"),
         detail.member.clone(),
         member("s4", "locked", "running"),
     ]);
-    assert_eq!(failures(&members), ["s3"]);
     let headline = "s3 is off. licence is down until you switch s3 on.";
     let mut findings =
         [finding("proven_off", "down", true, "s3"), finding("not_mapped", "at_risk", true, "s2")];
     findings[1]["command"] = "apelora bmc check s2".into();
     let mut status = status(&members.members, "down", headline, &findings);
+    assert_eq!(failures(&status, &members), ["s3"]);
     status.servers[2].instances = 1;
     status.servers[2].immovable = vec!["shop/licence".to_owned()];
     let trail: AuditTrail = recorded("audit.json");
@@ -48,7 +49,7 @@ fn the_servers_page_tells_a_failure() {
             "2 of 3 running again",
             "You repair it and switch it on<span class=\"unseen\"> (needs a person)",
             "s3: silent, for 100 s, until 60 min ago",
-            "s3: off, for 60 min",
+            "s3: off or cut off, for 60 min",
             "Evidence: its Redfish BMC answered for hardware",
             " · <bdi>Apelora</bdi>",
         ],
@@ -93,7 +94,7 @@ fn the_timeline_zooms() {
     assert_shows(&page("minutes=1440"), &["<h2>Last 24 hours</h2>"]);
     assert_shows(&page("minutes=480"), &["<h2>Last 8 hours</h2>", "x=\"25100\" width=\"100\""]);
     let close = page("minutes=12");
-    assert_shows(&close, &["s3: off, for 60 min", "x=\"0\" width=\"720\""]);
+    assert_shows(&close, &["s3: off or cut off, for 60 min", "x=\"0\" width=\"720\""]);
     assert!(!close.contains("s3: silent"));
 }
 

@@ -255,6 +255,10 @@ async fn member_detail(
             records.push(fence_records::to_response(row, Some(evidence)));
         }
     }
+    let first_attempt = match snapshot.stored_member(name) {
+        Some(stored) => store.first_fence_record(name, stored.row.incarnation).await.map_err(store_error)?,
+        None => None,
+    };
     let recoveries = store.recoveries(Some(name)).await.map_err(store_error)?;
     let inventory = store.inventory().await.map_err(store_error)?;
     let own = snapshot.node(name).cloned().unwrap_or_default();
@@ -275,6 +279,7 @@ async fn member_detail(
         guards: guards(snapshot, name),
         proofs: proofs.iter().map(proof).collect(),
         records,
+        first_attempt_at: first_attempt.map(|record| format_iso(record.intent_at)),
         instances: instances(snapshot, name, &recoveries, &inventory),
     })
 }

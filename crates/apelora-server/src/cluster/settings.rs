@@ -18,6 +18,7 @@ pub(super) async fn show(call: AllowedRequest) -> Result<Json<Settings>, ApiErro
     let report = snapshot.report();
     Ok(Json(Settings {
         leader: snapshot.leader(),
+        next_dry_run: snapshot.leading_worker().map(|worker| worker.dry_run),
         worker: report.iter().flat_map(|report| report.settings.iter().map(Setting::from)).collect(),
         server: call.app.settings().iter().map(Setting::from).collect(),
         map: report.map(|report| BmcMapStatus::from(&report.map)),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use apelora_api::{ConfirmedOff, MaintenanceEntry, MemberDetail, NewMaintenanceEntry};
+use apelora_fencing::Way;
 use apelora_fencing::stored_rows::RecordStatus;
 use apelora_maintenance::{entry_types, json as maintenance_json};
 use apelora_pages::{FlashMessage, Form, FormAction};
@@ -257,17 +258,16 @@ async fn start_work(page: &PageRequest, form: &Form, member_path: &str) -> FormR
     let entry = page.add_hold(node, &hold).await?;
 
     // The worker may have sent a power-off before the lock was set.
-    let after = page.get::<MemberDetail>(member_path).await?.member;
+    let MemberDetail { member: after, records, .. } = page.get(member_path).await?;
     if after.power_locks.iter().all(|lock| lock.entry_uuid != entry.uuid) {
         let text = format!("{name} is not locked: its node changed at the same moment. Please repeat it.");
         return Err(ApiError::conflict(text));
     }
-    let was_sent = after.in_progress.is_some_and(|open| open.status == RecordStatus::Sent);
-    Ok(was_sent.then(|| {
-        FlashMessage::warning(format!(
-            "Wait: a power-off was sent before {name} was locked. It may go off at any moment."
-        ))
-    }))
+    let sent = records.iter().find(|record| record.status == RecordStatus::Sent);
+    Ok(sent.map(|record| FlashMessage::warning(match record.way() {
+        Way::PowerOff => format!("Wait: a power-off was sent before {name} was locked. It may go off at any moment."),
+        Way::Bar => format!("{name} was barred before it was locked. The lock does not undo that, so its instances can restart elsewhere."),
+    })))
 }
 
 /// Releases a power lock of the server, as `apelora member work stop` does.
@@ -278,9 +278,10 @@ async fn end_work(page: &PageRequest, form: &Form, member_path: &str) -> Result<
     let lock = lock.ok_or_else(|| ApiError::not_found("This work has ended already."))?;
     if apelora_pages::is_switched_off_on_release(&member) && form.get("switch_off").is_empty() {
         return Err(ApiError::conflict(format!(
-            "{} does not answer. Without its lock it is switched off at once, even while it boots. Wait until it runs, \
+            "{} does not answer. Without its lock it can be {} at once, even while it boots. Wait until it runs, \
              or tick the box.",
-            member.name
+            member.name,
+            apelora_pages::fencing_verb(&member)
         )));
     }
     page.release_hold(&lock.node_uuid, hold, form.get("note")).await

@@ -210,7 +210,7 @@ pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
     }
     let members: Members = page.get("/apelora/v1/members").await?;
     let mut failures = Vec::new();
-    for name in apelora_pages::failures(&members) {
+    for name in apelora_pages::failures(&status, &members) {
         let name = utf8_percent_encode(name, NON_ALPHANUMERIC);
         match page.get::<MemberDetail>(&format!("/apelora/v1/members/{name}")).await {
             Ok(detail) => {

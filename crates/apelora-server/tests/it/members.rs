@@ -184,6 +184,25 @@ async fn a_leader_that_gives_up_is_told_apart_from_one_that_is_gone() {
 }
 
 #[tokio::test]
+async fn the_first_attempt_of_a_failure_keeps_its_time() {
+    for (engine, lab) in engines().await {
+        let worker = FakeWorker::start(&lab.store).await;
+        let path = format!("{MEMBERS}/s2");
+        worker.fail_members(&["s2"]).await;
+        worker.record_refusal("s2", ReasonCode::BmcUnreachable).await;
+        let first = lab.get(&path).await["records"][0]["intent_at"].clone();
+        lab.store.shift_clock(Duration::from_secs(2));
+        // A member's details have only the five latest records.
+        for _ in 0..5 {
+            worker.record_refusal("s2", ReasonCode::BmcUnreachable).await;
+        }
+        assert_eq!(lab.get(&path).await["first_attempt_at"], first, "{engine}");
+        worker.fail_members(&["s2"]).await;
+        assert_eq!(lab.get(&path).await["first_attempt_at"], Value::Null, "{engine}");
+    }
+}
+
+#[tokio::test]
 async fn a_member_is_shown_whole() {
     for (engine, lab) in engines().await {
         let uuid = lab.node("s2").await;

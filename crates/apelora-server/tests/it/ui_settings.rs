@@ -1,5 +1,7 @@
 //! Tests the forms of the Settings page: protection, and the targets of messages.
 
+use apelora_fencing::dry_run::OwnMode;
+use apelora_fencing::worker_report::WorkerReport;
 use serde_json::json;
 
 use crate::fake_worker::{FakeWorker, report};
@@ -30,6 +32,20 @@ async fn protection_is_disabled_and_enabled_with_a_reason() {
         "/ui/settings?done=enable",
     );
     assert_eq!(lab.store.lease().await.unwrap().enabled, Some(true));
+}
+
+#[tokio::test]
+async fn the_page_shows_the_switch_before_the_leader_has_reported_again() {
+    let lab = Lab::sqlite().await;
+    let worker = FakeWorker::start(&lab.store).await;
+    worker.publish(&report(&[("s1", "Online")])).await;
+    let holder = lab.store.lease().await.unwrap().holder.unwrap();
+    let own = WorkerReport { own_mode: Some(OwnMode::Act), ..WorkerReport::default() };
+    lab.store.set_worker_report(holder, Some(&own)).await.unwrap();
+    for (action, badge) in [("disable", ">Dry run<"), ("enable", ">Enabled<")] {
+        send(&lab, PAGE, &[("action", action), ("reason", "new switches")]).await.expect(303);
+        assert_contains(&open(&lab, PAGE).await, &[badge]);
+    }
 }
 
 #[tokio::test]

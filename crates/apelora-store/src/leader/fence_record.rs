@@ -256,6 +256,19 @@ pub(super) async fn list(conn: &mut Conn, query: &RecordQuery) -> Result<Vec<Sto
     fetch(conn, &select).await
 }
 
+/// Reads the oldest record of one incarnation of a member.
+pub(super) async fn first_of_incarnation(
+    conn: &mut Conn,
+    member: &MemberName,
+    incarnation: Incarnation,
+) -> Result<Option<StoredRecord>, DbError> {
+    let mut select = select();
+    select.and_where(Expr::col("member").eq(member.as_str()));
+    select.and_where(Expr::col("incarnation").eq(to_i64(incarnation.0)));
+    select.order_by("seq", Order::Asc).limit(1);
+    Ok(fetch(conn, &select).await?.pop())
+}
+
 /// Locks a record by updating its row, then reads the record.
 pub(super) async fn lock(tx: &mut LeaderTx<'_>, id: RecordId) -> Result<Option<StoredRecord>, DbError> {
     let conn = tx.lock(LockLevel::Record);

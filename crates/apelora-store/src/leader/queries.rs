@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_fencing::ids::{MemberName, RecordId};
+use apelora_fencing::ids::{Incarnation, MemberName, RecordId};
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::stored_rows::StoredState;
 use apelora_maintenance::entry_types;
@@ -114,6 +114,19 @@ impl Store {
         Box::pin(async move {
             let records = fence_record::list(&mut self.reader().await?, query).await?;
             Ok(records.into_iter().map(|record| record.row).collect())
+        })
+    }
+
+    /// Reads the first fence record of one failure of a member.
+    pub fn first_fence_record<'a>(
+        &'a self,
+        member: &'a MemberName,
+        incarnation: Incarnation,
+    ) -> BoxFuture<'a, Result<Option<FenceRecord>, StoreError>> {
+        Box::pin(async move {
+            let record =
+                fence_record::first_of_incarnation(&mut self.reader().await?, member, incarnation).await?;
+            Ok(record.map(|record| record.row))
         })
     }
 
