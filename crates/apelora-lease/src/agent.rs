@@ -13,7 +13,7 @@ use crate::message::{Answer, Ask, MAX_HINDRANCE, Order, Quote, Reboot};
 use crate::roster::{Member, peers_for_proof};
 use crate::wire::LEADER;
 use crate::{
-    ASK_INTERVAL, FAREWELL, Message, Phase, QUOTE_VALID, Report, Roster, SILENCE, Seat, Time, Valve,
+    ASK_INTERVAL, Closure, FAREWELL, Message, Phase, QUOTE_VALID, Report, Roster, SILENCE, Seat, Time, Valve,
 };
 
 /// What an agent does to its host. Each call has taken effect when it returns, and the agent may die between any two.
@@ -123,6 +123,8 @@ pub struct Agent {
     started_at: Time,
     /// The deadline of the valve, if there is one.
     valve: Option<Time>,
+    /// When the valve was last closed.
+    closure: Option<Closure>,
     /// Whether a failed attempt to hold the valve may have left one.
     may_have_valve: bool,
     may_incus_run: bool,
@@ -189,6 +191,7 @@ impl Agent {
             stored,
             started_at: now,
             valve,
+            closure: None,
             may_have_valve: false,
             may_incus_run,
             is_opened_by_hand,
@@ -299,6 +302,7 @@ impl Agent {
         message: &Message,
         host: &mut impl Host,
     ) -> Option<Message> {
+        self.closure = Closure::follow(self.closure, self.valve, now);
         let is_peer = self.stored.is_enrolled
             && self.stored.seat.is_some_and(|own| own != from)
             && usize::from(from) < self.peers.len();
@@ -336,6 +340,7 @@ impl Agent {
 
     /// Does what is due. Call this at least once a second.
     pub fn tick(&mut self, now: Time, host: &mut impl Host) {
+        self.closure = Closure::follow(self.closure, self.valve, now);
         self.settle_valve(now, host);
         if self.reboot(now) == Some(Reboot::Within(Time::ZERO)) {
             host.reboot();
@@ -395,7 +400,10 @@ impl Agent {
         if let Some(own) = own {
             match self.reboot(now) {
                 Some(reboot) => own.tell_reboot(reboot),
-                None => own.tell_company(now.saturating_sub(self.alone_at)),
+                None => {
+                    own.tell_company(now.saturating_sub(self.alone_at));
+                    own.boot = self.closure.map_or(0, Closure::pack);
+                }
             }
         }
         Report {

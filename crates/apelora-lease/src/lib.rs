@@ -15,6 +15,7 @@
 
 pub mod agent;
 pub mod change;
+mod closure;
 pub mod message;
 pub mod roster;
 pub mod round;
@@ -25,6 +26,7 @@ pub mod wire;
 use std::time::Duration;
 
 pub use agent::{Agent, Host};
+pub use closure::Closure;
 pub use message::{Message, Reboot, Report, Valve};
 pub use roster::{Phase, Roster, Seat};
 pub use round::{Orders, Round, Standing};

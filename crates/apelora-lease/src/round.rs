@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::message::{Order, Record};
 use crate::roster::{peers_for_lease, peers_for_proof};
-use crate::{Phase, Reboot, Report, Roster, SILENCE, Seat, Valve, WAIT};
+use crate::{Closure, Phase, Reboot, Report, Roster, SILENCE, Seat, Valve, WAIT};
 
 /// The agents' answers to one request that went to all of them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -200,6 +200,11 @@ impl Round {
     pub fn reboot(&self, member: &str) -> Option<Reboot> {
         let report = self.report(member).filter(|report| report.valve == Valve::Barred)?;
         Some(report.peers[self.seat(member)?].told_reboot())
+    }
+
+    /// When the member's valve was last closed; `None` unless its own agent reports that.
+    pub fn closure(&self, member: &str) -> Option<Closure> {
+        Closure::unpack(self.report(member)?.peers[self.seat(member)?].boot)
     }
 
     /// Whether a majority holds fresh timed promises, so that a failure now would be proven.

@@ -13,6 +13,7 @@ impl Agent {
         (self.started_at, self.arm_from, self.ask_at) = (now, Time::ZERO, Time::ZERO);
         (self.deaf_at, self.alone_at) = (Time::ZERO, Time::ZERO);
         (self.hindrance, self.is_disk_broken, self.is_refused, self.wished) = (None, false, false, None);
+        self.closure = None;
         self.barred_at = self.barred_at.and(Some(now));
         for (seat, peer) in (0..).zip(&mut self.peers) {
             let is_own = Some(seat) == self.stored.seat;

@@ -123,7 +123,7 @@ fn the_largest_report_fits_into_a_datagram() {
                 .iter()
                 .all(|it| (it.boot, it.bar) == (MAX_BOOT, MAX_BOOT) && it.boot_known_secs.is_some())
         );
-        report.quote.boot = u64::MAX;
+        (report.quote.boot, report.peers[0].boot) = (u64::MAX, u64::MAX);
         assert!(Wire::new(&full, 0).seal(LEADER, &Message::Report(u64::MAX, report)).len() <= MAX_DATAGRAM);
     }
 }
