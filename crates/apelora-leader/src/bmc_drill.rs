@@ -28,8 +28,10 @@ pub(crate) struct DrillState {
     entry: Option<Arc<MapEntry>>,
     pub(crate) read_at: Option<BootTime>,
     pub(crate) finding: Option<CheckFinding>,
-    /// Whether the latest check got no proper answer, although the one before had passed.
+    /// Whether the latest check got no proper answer, and a second one has to confirm that.
     pub(crate) has_missed_once: bool,
+    /// Whether the BMC stopped answering while its member was not listed as Online. Both may have one cause.
+    pub(crate) has_missed_in_outage: bool,
     /// When the BMC first read Off while the cluster listed the member as Online.
     pub(crate) off_while_online_since: Option<BootTime>,
 }
@@ -38,6 +40,15 @@ impl Drill {
     /// Returns what is known about the member's BMC, unless its entry has changed since it was read.
     pub(crate) fn state_for(&self, member: &MemberName, entry: &Arc<MapEntry>) -> Option<&DrillState> {
         self.members.get(member).filter(|state| state.entry.as_ref() == Some(entry))
+    }
+
+    /// Counts a BMC as unread if it missed its check in an outage, and its member is Online again.
+    pub(crate) fn expire_missed_checks(&mut self, is_online: impl Fn(&MemberName) -> bool) {
+        for (member, state) in &mut self.members {
+            if state.has_missed_in_outage && is_online(member) {
+                state.entry = None;
+            }
+        }
     }
 
     /// Chooses the member whose BMC is read next. The candidates are, in order of priority:
@@ -105,10 +116,19 @@ impl Drill {
         limits: &Limits,
     ) -> Option<Check> {
         let state = self.members.entry(member.clone()).or_default();
-        (state.entry, state.read_at) = (Some(Arc::clone(entry)), Some(now));
+        state.entry = Some(Arc::clone(entry));
+        let read_before = state.read_at.replace(now);
         let is_missed =
             matches!(result, Err(ReasonCode::BmcUnreachable | ReasonCode::Deadline | ReasonCode::HttpStatus));
-        state.has_missed_once = is_missed && state.finding == Some(CheckFinding::Good);
+        let was_good = state.finding == Some(CheckFinding::Good);
+        let is_new_miss = is_missed
+            && (was_good || state.finding.is_none() || state.has_missed_once || state.has_missed_in_outage);
+        // A miss from before an outage, or from within it, confirms nothing.
+        (state.has_missed_once, state.has_missed_in_outage) = match context.cluster {
+            _ if !is_new_miss => (false, false),
+            ClusterStatus::Online { since } => (was_good || read_before.is_some_and(|at| at < since), false),
+            ClusterStatus::Away | ClusterStatus::Unknown => (was_good, true),
+        };
         let first = state.off_while_online_since.take();
         let finding = match (result, context.cluster) {
             (Err(reason), _) => CheckFinding::Bad(*reason),

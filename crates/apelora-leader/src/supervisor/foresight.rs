@@ -34,14 +34,17 @@ impl Supervisor {
         let running =
             latest.world.members.iter().enumerate().filter(|(_, facts)| self.member(&facts.name).is_up());
         let forecast = |(index, facts): (usize, &MemberFacts)| {
-            // The guards still see the member's last failure until its return is stored.
-            if !self.member(&facts.name).row().is_some_and(|row| row.online) {
-                let doubts = vec![OpenEnum::Known(Doubt::NotListedYet)];
-                return (facts.name.clone(), Forecast { doubts, ..Forecast::default() });
-            }
             let verdict = self.verdict_after_failure(latest, &mut world, index);
             let mut refusals: Vec<_> =
                 verdict.findings.iter().filter_map(|finding| finding.refusal).collect();
+            // The guards still see the member's last failure until they have read its stored return.
+            let is_stored = self.member(&facts.name).row().is_some_and(|row| row.online);
+            if !is_stored || facts.proof.is_some() || refusals.contains(&ReasonCode::Booting) {
+                refusals.retain(|reason| *reason == ReasonCode::NotMapped && facts.network_lease.is_some());
+                let refusals = refusals.into_iter().map(OpenEnum::Known).collect();
+                let doubts = vec![OpenEnum::Known(Doubt::NotListedYet)];
+                return (facts.name.clone(), Forecast { refusals, doubts, ..Forecast::default() });
+            }
             let mut doubts = Vec::new();
             let is_overdue =
                 self.member(&facts.name).online_since().is_some_and(|since| now.since(since) >= REPORT_TIME);
@@ -121,12 +124,19 @@ impl Supervisor {
         let state = self.drill.state_for(member, entry);
         let is_old = |at: BootTime| now.since(at) > 2 * self.limits.drill_round;
         match state.and_then(|state| Some((state, state.finding?))) {
+            Some((state, _)) if state.has_missed_in_outage => Err(Doubt::NotCheckedYet),
             Some((state, CheckFinding::Bad(reason))) if !state.has_missed_once => Ok(Some(reason)),
             Some((state, _)) if state.read_at.is_some_and(is_old) => Err(Doubt::CheckOverdue),
             // An Off reading means that the member has just died, or that the BMC is another server's.
             Some((state, CheckFinding::Good)) if state.off_while_online_since.is_none() => Ok(None),
             _ => Err(Doubt::NotCheckedYet),
         }
+    }
+
+    /// Whether the member is back, and its BMC's latest check failed while it was away or out of sight.
+    pub(crate) fn is_check_outdated(&self, member: &MemberName) -> bool {
+        self.member(member).is_up()
+            && self.drill.members.get(member).is_some_and(|it| it.has_missed_in_outage)
     }
 
     /// Whether a member has failed and is not proven off, or so recently that a second failure looks related.

@@ -203,6 +203,9 @@ impl Supervisor {
         if now < self.drill.next_read_at {
             return;
         }
+        self.drill.expire_missed_checks(|member| {
+            self.tracker.members.get(member).is_some_and(|it| it.online_since.is_some())
+        });
         let away_since = |member: &MemberName| self.tracker.members.get(member)?.away_since;
         let due = self.drill.next_member(now, map, &self.limits, is_available, away_since);
         let is_one_unread = map.iter().any(|(member, entry)| {
