@@ -1,7 +1,10 @@
 //! The downtime of servers and instances: `GET /apelora/v1/availability`.
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 use utoipa::ToSchema;
+
+use crate::OpenEnum;
 
 /// The lengths of the periods in days, in the order of every list of periods.
 pub const PERIOD_DAYS: [u16; 3] = [30, 90, 365];
@@ -43,6 +46,21 @@ pub struct Downtimes {
     pub name: String,
     /// The last 30, 90 and 365 days.
     pub periods: Vec<Downtime>,
+    /// `down` or `left_stopped` if it has not run since its latest downtime. Otherwise absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub still: Option<OpenEnum<StillDown>>,
+}
+
+/// Why a server or an instance has not run since its latest downtime.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum StillDown {
+    /// The downtime lasts, and its count grows.
+    Down,
+    /// The instance was left stopped, which has ended the count.
+    LeftStopped,
 }
 
 /// The downtime in one period.
@@ -59,11 +77,22 @@ pub struct Downtime {
 }
 
 impl Downtimes {
-    /// Pairs each of `all` with its downtime in the last `days` days. The longest unplanned one comes first.
+    /// Pairs each of `all` with its downtime in the last `days` days.
+    ///
+    /// Those that are still down come first, and then the longest unplanned downtime.
     pub fn worst_first(all: &[Self], days: u16) -> Vec<(&Self, Downtime)> {
         let mut rows: Vec<_> = all.iter().map(|one| (one, one.within(days))).collect();
-        rows.sort_by_key(|(_, downtime)| std::cmp::Reverse((downtime.unplanned_secs, downtime.planned_secs)));
+        rows.sort_by_key(|(one, downtime)| {
+            std::cmp::Reverse((one.still.is_some(), downtime.unplanned_secs, downtime.planned_secs))
+        });
         rows
+    }
+
+    /// Says that it has not run since its latest downtime.
+    pub fn still_label(&self) -> Option<&'static str> {
+        self.still
+            .as_ref()
+            .map(|still| if *still == StillDown::LeftStopped { "still stopped" } else { "still down" })
     }
 
     /// Returns the downtime of the last `days` days; none if there is no such period.

@@ -17,16 +17,22 @@ pub struct Incidents {
     /// Since when no leader has seen the cluster, so that incidents may be missing. Absent while one does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_watched_since: Option<String>,
+    /// For how many seconds of the last 30 days no leader saw the cluster. Absent if there are none, and with `open=true`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_watched_secs: Option<u64>,
 }
 
-/// One failure of a server, from its last answer to its return. All times are on the database's clock.
+/// One failure of a server or the cluster, from its last answer to its return. All times are on the database's clock.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Incident {
-    /// When Apelora noticed it, in UTC, and the member: `20270115-032104-s3`.
+    /// When Apelora noticed it, in UTC, and the member or `cluster`: `20270115-032104-s3`.
     pub id: String,
-    /// The member that failed.
+    /// The member that failed. Empty for an outage of the cluster.
     pub member: String,
-    /// `server_away`, `instances_down` (the server is back), `ended` or `unknown`.
+    /// The members that are known to have gone down in an outage of the cluster. Each also has an incident of its own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub members: Vec<String>,
+    /// `server_away`, `cluster_away`, `instances_down` (the server is back), `ended` or `unknown`.
     #[schema(value_type = String)]
     pub state: OpenEnum<IncidentState>,
     /// When it began. `start` says what this time is.
@@ -48,8 +54,15 @@ pub struct Incident {
     pub instances_down: Option<usize>,
     /// The longest downtime of one of them, so far.
     pub longest_downtime_secs: Option<u64>,
-    /// The incident in one or two sentences.
+    /// The incident in a few sentences.
     pub sentence: String,
+}
+
+impl Incident {
+    /// Whether it is an outage of the whole cluster.
+    pub const fn is_of_cluster(&self) -> bool {
+        self.member.is_empty()
+    }
 }
 
 /// How far an incident has come.
@@ -59,9 +72,11 @@ pub struct Incident {
 pub enum IncidentState {
     /// The server is not back.
     ServerAway,
+    /// The cluster does not answer.
+    ClusterAway,
     /// The server is back, and some instances are still down.
     InstancesDown,
-    /// Nothing is down any more.
+    /// Nothing is down any more, except instances that were left stopped.
     Ended,
     /// Its end was not recorded.
     Unknown,
@@ -103,7 +118,8 @@ pub struct IncidentStep {
     pub at: String,
     /// Seconds since `began_at`.
     pub after_secs: u64,
-    /// An audit action, or one of `last_answer`, `decided`, `sent`, `read_off`, `restarted`, `back` and `started`.
+    /// An audit action, or one of `last_answer`, `decided`, `sent`, `read_off`, `valve_closed`, `valve_opened`,
+    /// `booted`, `restarted`, `back` and `started`.
     pub kind: String,
     /// What happened. It may quote other people.
     pub sentence: String,
@@ -124,6 +140,9 @@ pub struct IncidentInstance {
     pub moved_to: Option<String>,
     /// Whether it is still down.
     pub is_down: bool,
+    /// Whether it was left stopped. Its downtime is then counted only until Apelora saw that.
+    #[serde(default)]
+    pub is_left_stopped: bool,
     /// When its downtime ended.
     #[schema(format = "date-time")]
     pub down_until: Option<String>,

@@ -1,8 +1,9 @@
 //! Client methods for incidents and availability. A server that is too old gives [`ClientError::Unsupported`].
 
 use apelora_api::{Availability, IncidentDetail, Incidents};
+use apelora_http::Method;
 
-use crate::client::segment;
+use crate::client::{ApiCall, segment};
 use crate::{Client, ClientError};
 
 const INCIDENTS: &str = "/apelora/v1/incidents";
@@ -34,5 +35,18 @@ impl Client {
     pub async fn availability(&self) -> Result<Availability, ClientError> {
         let availability = self.get_json("/apelora/v1/availability".to_owned()).await;
         availability.map_err(|error| error.unsupported_if_404("the availability"))
+    }
+
+    /// Reads their downtime in the last `days` days as CSV.
+    pub async fn availability_csv(&self, days: u16) -> Result<String, ClientError> {
+        let call = ApiCall::new(Method::Get, format!("/apelora/v1/availability?format=csv&days={days}"));
+        let answer = self.call(&call).await.map_err(|error| match error {
+            ClientError::Refused(refusal) if refusal.message.starts_with("Unexpected arguments") => {
+                ClientError::Unsupported { feature: "the availability as CSV" }
+            }
+            other => other.unsupported_if_404("the availability"),
+        })?;
+        String::from_utf8(answer.body.to_vec())
+            .map_err(|_| ClientError::Answer("text that is not UTF-8".to_owned()))
     }
 }

@@ -5,12 +5,16 @@
 //!
 //! Every period is an upper limit: it begins at the last sign of life, and ends at the first one after it.
 
+mod cluster;
+mod hindsight;
 mod sample;
 mod tracker;
+mod words;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::sample::{InstanceSample, LastAnswer, Liveness, MemberSample, RunState, Sample};
+pub use self::cluster::ClusterOutage;
+pub use self::sample::{InstanceSample, LastAnswer, Liveness, MemberSample, RunState, Sample, ValveSample};
 pub use self::tracker::{Doubt, Gap, OutageEvent, OutageTracker};
 use crate::ids::MemberName;
 
@@ -25,8 +29,15 @@ pub const INCIDENT_ENDED: &str = "cluster.incident.ended";
 pub const DOWNTIME_ENDED: &str = "cluster.downtime.ended";
 /// The audit action that ends a time in which no leader saw the cluster. Its evidence is a [`Gap`].
 pub const WATCH_RESUMED: &str = "cluster.watch.resumed";
+/// The audit action of a cluster that has stopped answering. Its evidence is a [`ClusterOutage`].
+pub const CLUSTER_OUTAGE_BEGAN: &str = "cluster.outage.began";
+/// The audit action that ends an outage of the cluster. Its evidence is a [`ClusterOutage`].
+pub const CLUSTER_OUTAGE_ENDED: &str = "cluster.outage.ended";
 /// The audit action of a message about an incident that a target has accepted.
 pub const DELIVERED: &str = "notify.message.delivered";
+
+/// What the id of an outage of the cluster has in place of a member's name.
+pub const CLUSTER: &str = "cluster";
 
 /// How much earlier than the tracker sees a return the end of a proof may have written `cluster.member.returned`.
 pub const RETURN_SLACK_SECS: u64 = 30;
@@ -38,7 +49,7 @@ pub struct Outage {
     pub member: MemberName,
     /// When Apelora noticed it.
     pub noticed_at: UnixTime,
-    /// `None` if the member kept running.
+    /// `None` unless the member is known to have been away.
     pub server: Option<ServerDowntime>,
     /// Whether it is planned work.
     pub cause: Cause,
@@ -59,7 +70,7 @@ pub enum Cause {
 }
 
 /// The time in which a member was away.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerDowntime {
     /// Its last answer.
     pub from: UnixTime,
@@ -71,6 +82,24 @@ pub struct ServerDowntime {
     pub is_removed: bool,
     /// Whether it fell silent, or lost an instance. Otherwise only its Incus may have been away.
     pub has_stopped: bool,
+    /// Whether no leader saw it away, so that only its valve or its boot tells of the outage.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_found_later: bool,
+    /// When its valve was closed, if its agent has told that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub valve: Option<ClosedValve>,
+    /// When it booted, if nobody was watching then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub booted_at: Option<UnixTime>,
+}
+
+/// The time in which a member's valve was closed. Several closures in one outage count as one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClosedValve {
+    /// When it closed, at the earliest.
+    pub from: UnixTime,
+    /// When it was open again.
+    pub until: UnixTime,
 }
 
 /// The time in which an instance was down.
@@ -84,6 +113,9 @@ pub struct InstanceDowntime {
     pub from: UnixTime,
     /// When and how the downtime ended.
     pub end: Option<(UnixTime, InstanceEnd)>,
+    /// Whether the next sample may take `end` back, because Incus also lists a failing start as running.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_provisional: bool,
 }
 
 /// How an instance's downtime ended.
@@ -128,6 +160,16 @@ impl Outage {
 }
 
 impl InstanceDowntime {
+    /// Begins a downtime.
+    pub fn new(project: &str, name: &str, from: UnixTime) -> Self {
+        Self { project: project.to_owned(), name: name.to_owned(), from, end: None, is_provisional: false }
+    }
+
+    /// Whether its count has ended although it did not run again.
+    pub const fn is_left_stopped(&self) -> bool {
+        matches!(self.end, Some((_, InstanceEnd::Stopped)))
+    }
+
     /// When the downtime ended.
     pub fn until(&self) -> Option<UnixTime> {
         self.end.as_ref().map(|(at, _)| *at)

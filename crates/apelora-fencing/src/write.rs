@@ -260,8 +260,23 @@ pub struct AuditedRefusal {
     pub member: MemberName,
     /// All reasons why the power-off was refused.
     pub reasons: BTreeSet<ReasonCode>,
+    /// The first reason why its boot is not barred either; `None` if there is none, or the network lease is off.
+    pub bar: Option<ReasonCode>,
     /// The values that the guards checked.
     pub guard_values: GuardValues,
+}
+
+impl AuditedRefusal {
+    /// Adds why the bar was refused to `text`, which says that about the power-off.
+    pub fn with_bar(&self, text: String) -> String {
+        match self.bar {
+            None => text,
+            Some(reason) if text.contains(reason.sentence()) => {
+                format!("{text} That also prevents a bar of its boot.")
+            }
+            Some(reason) => format!("{text} A bar of its boot is refused too. {}", reason.sentence()),
+        }
+    }
 }
 
 /// The values that the guards checked. They are stored in fence records and audit rows.

@@ -1,8 +1,8 @@
 //! Adds up the downtime of each server and instance.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use apelora_api::{Availability, Downtime, Downtimes, PERIOD_DAYS, WatchedPeriod};
+use apelora_api::{Availability, Downtime, Downtimes, OpenEnum, PERIOD_DAYS, StillDown, WatchedPeriod};
 use apelora_fencing::MemberName;
 use apelora_fencing::outage::{Cause, Gap, Outage, UnixTime};
 
@@ -27,6 +27,8 @@ pub struct AvailabilityInput<'a> {
     pub members: &'a [&'a str],
     /// The project and name of each instance.
     pub instances: &'a [(&'a str, &'a str)],
+    /// Those of them that do not run, and that nobody has stopped since they last ran.
+    pub interrupted: &'a [(&'a str, &'a str)],
 }
 
 /// One time in which something was down.
@@ -36,6 +38,8 @@ struct Span {
     until: UnixTime,
     /// The part before this time is planned.
     unplanned_from: UnixTime,
+    /// Why it did not end with a return.
+    still: Option<StillDown>,
 }
 
 /// When each server and instance was down. It needs a fraction of the memory of the outages themselves.
@@ -59,12 +63,14 @@ impl Spans {
             from,
             until: until.unwrap_or(UnixTime::MAX),
             unplanned_from,
+            still: until.is_none().then_some(StillDown::Down),
         };
         if let Some(server) = outage.server {
             self.servers.entry(outage.member).or_default().push(span(server.from, server.until));
         }
         for it in outage.instances.into_iter().filter(|_| !is_in_doubt) {
-            let span = span(it.from, it.until());
+            let mut span = span(it.from, it.until());
+            span.still = span.still.or(it.is_left_stopped().then_some(StillDown::LeftStopped));
             self.instances.entry((it.project, it.name)).or_default().push(span);
         }
     }
@@ -87,21 +93,24 @@ pub fn availability(input: &AvailabilityInput<'_>) -> Availability {
     servers.extend(input.outages.servers.iter().map(|(name, spans)| (name.as_str(), &spans[..])));
     let mut instances: BTreeMap<_, &[Span]> = input.instances.iter().map(|id| (*id, &[][..])).collect();
     instances.extend(input.outages.instances.iter().map(|(id, spans)| ((&*id.0, &*id.1), &spans[..])));
+    let interrupted: BTreeSet<_> = input.interrupted.iter().copied().collect();
     let describe = |project: Option<&str>, name: &str, spans: &[Span]| {
+        let still = spans.iter().max_by_key(|span| span.until).and_then(|span| span.still).filter(|still| {
+            *still == StillDown::Down || project.is_some_and(|project| interrupted.contains(&(project, name)))
+        });
         let mut spans: Vec<_> =
             spans.iter().map(|span| Span { until: span.until.min(now), ..*span }).collect();
         spans.sort_by_key(|span| span.from);
         let periods = starts.iter().map(|(days, start)| Downtime { days: *days, ..add_up(&spans, *start) });
-        Downtimes { project: project.map(str::to_owned), name: name.to_owned(), periods: periods.collect() }
+        Downtimes {
+            project: project.map(str::to_owned),
+            name: name.to_owned(),
+            periods: periods.collect(),
+            still: still.map(OpenEnum::Known),
+        }
     };
-    let mut gaps: Vec<_> = input
-        .gaps
-        .iter()
-        .map(|gap| Span { from: gap.from, until: gap.until.min(now), unplanned_from: 0 })
-        .collect();
-    gaps.sort_by_key(|gap| gap.from);
     let watched = |&(days, start): &(u16, UnixTime)| {
-        let not_watched_secs = add_up(&gaps, start).unplanned_secs;
+        let not_watched_secs = not_watched_secs(input.gaps, start, now);
         let unknown_secs = u64::from(days) * DAY_SECS - (now - start);
         WatchedPeriod { days, watched_secs: now - start - not_watched_secs, not_watched_secs, unknown_secs }
     };
@@ -114,6 +123,42 @@ pub fn availability(input: &AvailabilityInput<'_>) -> Availability {
             .map(|((project, name), spans)| describe(Some(project), name, spans))
             .collect(),
     }
+}
+
+/// Adds up the parts of `gaps` between `start` and `now`.
+pub fn not_watched_secs(gaps: &[Gap], start: UnixTime, now: UnixTime) -> u64 {
+    let span = |gap: &Gap| Span { from: gap.from, until: gap.until.min(now), unplanned_from: 0, still: None };
+    let mut gaps: Vec<_> = gaps.iter().map(span).collect();
+    gaps.sort_by_key(|gap| gap.from);
+    add_up(&gaps, start).unplanned_secs
+}
+
+/// Says how many instances had unplanned downtime in `period`, and what is still down.
+pub fn availability_sentences(all: &Availability, period: &WatchedPeriod) -> String {
+    let past = match all.instances.iter().filter(|it| it.within(period.days).unplanned_secs > 0).count() {
+        0 if period.not_watched_secs > 0 => {
+            "No unplanned downtime of an instance is known, but Apelora was not always watching.".to_owned()
+        }
+        0 => "Apelora saw no unplanned downtime of an instance.".to_owned(),
+        1 => "1 instance had unplanned downtime.".to_owned(),
+        count => format!("{count} instances had unplanned downtime."),
+    };
+    let present = |rows: &[Downtimes], noun: &str, still: StillDown, word: &str| match rows
+        .iter()
+        .filter(|it| it.still == Some(OpenEnum::Known(still)))
+        .count()
+    {
+        0 => String::new(),
+        1 => format!(" 1 {noun} is still {word}."),
+        count => format!(" {count} {noun}s are still {word}."),
+    };
+    [
+        past,
+        present(&all.instances, "instance", StillDown::Down, "down"),
+        present(&all.instances, "instance", StillDown::LeftStopped, "stopped"),
+        present(&all.servers, "server", StillDown::Down, "away"),
+    ]
+    .concat()
 }
 
 /// Adds up the parts of `spans` after `start`. They are sorted by their starts, and an overlap counts once.

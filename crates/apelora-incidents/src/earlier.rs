@@ -28,10 +28,8 @@ pub(crate) fn complete(failure: &Failure, rows: &[AuditRow]) -> Failure {
     for restart in rows.iter().filter_map(Restart::of).filter(|it| unseen.contains(&it.at)) {
         let Some(target) = restart.started_on() else { continue };
         failure.outage.instances.push(InstanceDowntime {
-            project: restart.project.to_owned(),
-            name: restart.name.to_owned(),
-            from: failure.server.from,
             end: Some((restart.at, InstanceEnd::Runs(target.into()))),
+            ..InstanceDowntime::new(restart.project, restart.name, failure.server.from)
         });
     }
     failure

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use apelora_api::{AuditRow, Incident, IncidentStart, IncidentState, OpenEnum};
-use apelora_fencing::outage::{Cause, INCIDENT_ENDED, InstanceEnd, Outage, ServerDowntime, UnixTime};
+use apelora_fencing::outage::{
+    CLUSTER, CLUSTER_OUTAGE_BEGAN, CLUSTER_OUTAGE_ENDED, Cause, INCIDENT_ENDED, InstanceEnd, Outage,
+    ServerDowntime, UnixTime,
+};
 use apelora_fencing::time::format_downtime;
 use apelora_fencing::{Incarnation, MemberName};
 use time::PrimitiveDateTime;
@@ -12,6 +15,7 @@ use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
 
 use crate::clock::{iso, unix_time, utc};
+use crate::cluster::ClusterFailure;
 
 const ID_TIME: &[BorrowedFormatItem<'_>] = format_description!("[year][month][day]-[hour][minute][second]");
 /// How long after a failure's end its last messages and warnings may come.
@@ -32,7 +36,7 @@ pub struct PastProof {
     pub at: UnixTime,
 }
 
-/// One failure of a server.
+/// One failure of a server, or of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub(crate) outage: Outage,
@@ -43,6 +47,8 @@ pub struct Failure {
     pub(crate) is_seen_late: bool,
     /// When the member's next absence began.
     pub(crate) next_at: Option<UnixTime>,
+    /// Set for an outage of the cluster. `server` then has its times, and `outage` the instances of all its parts.
+    pub(crate) cluster: Option<ClusterFailure>,
 }
 
 /// Returns the failures among `outages`, and those of the `proofs` that no outage covers, newest first.
@@ -51,7 +57,7 @@ pub fn failures(outages: Vec<Outage>, mut proofs: Vec<PastProof>) -> Vec<Failure
     for outage in outages {
         let Some(server) = outage.server.clone() else { continue };
         let own = members.entry(outage.member.clone()).or_default();
-        own.push(Failure { outage, server, is_followed: true, is_seen_late: false, next_at: None });
+        own.push(Failure::new(outage, server));
     }
     proofs.retain(|proof| {
         let mut own = members.get_mut(&proof.member).into_iter().flatten();
@@ -62,13 +68,8 @@ pub fn failures(outages: Vec<Outage>, mut proofs: Vec<PastProof>) -> Vec<Failure
     proofs.sort_by(|a, b| (&a.member, a.at).cmp(&(&b.member, b.at)));
     proofs.dedup_by(|later, first| (&later.member, later.incarnation) == (&first.member, first.incarnation));
     for PastProof { member, at, .. } in proofs {
-        let server = ServerDowntime {
-            from: at,
-            is_estimated: true,
-            until: None,
-            is_removed: false,
-            has_stopped: true,
-        };
+        let server =
+            ServerDowntime { from: at, is_estimated: true, has_stopped: true, ..ServerDowntime::default() };
         let outage = Outage {
             member: member.clone(),
             noticed_at: at,
@@ -76,13 +77,10 @@ pub fn failures(outages: Vec<Outage>, mut proofs: Vec<PastProof>) -> Vec<Failure
             cause: Cause::Unplanned,
             instances: Vec::new(),
         };
-        members.entry(member).or_default().push(Failure {
-            outage,
-            server,
-            is_followed: false,
-            is_seen_late: false,
-            next_at: None,
-        });
+        members
+            .entry(member)
+            .or_default()
+            .push(Failure { is_followed: false, ..Failure::new(outage, server) });
     }
     let mut all = Vec::new();
     for mut own in members.into_values() {
@@ -104,10 +102,14 @@ pub fn id(noticed_at: UnixTime, member: &str) -> String {
     format!("{}-{member}", utc(noticed_at).format(ID_TIME).unwrap_or_default())
 }
 
-/// Returns the id of the incident that an audit row ends.
+/// Returns the id of the incident that an audit row begins or ends.
 pub fn id_in(row: &AuditRow) -> Option<String> {
-    let evidence = row.evidence.as_ref().filter(|_| row.action == INCIDENT_ENDED)?;
-    Some(id(evidence["noticed_at"].as_u64()?, row.member.as_deref()?))
+    let evidence = row.evidence.as_ref()?;
+    match row.action.as_str() {
+        INCIDENT_ENDED => Some(id(evidence["noticed_at"].as_u64()?, row.member.as_deref()?)),
+        CLUSTER_OUTAGE_BEGAN | CLUSTER_OUTAGE_ENDED => Some(id(evidence["from"].as_u64()?, CLUSTER)),
+        _ => None,
+    }
 }
 
 /// Splits the id of an incident into its [key](Failure::key).
@@ -117,6 +119,15 @@ pub fn parse_id(id: &str) -> Option<(UnixTime, &str)> {
 }
 
 impl Failure {
+    pub(crate) const fn new(outage: Outage, server: ServerDowntime) -> Self {
+        Self { outage, server, is_followed: true, is_seen_late: false, next_at: None, cluster: None }
+    }
+
+    /// Whether it is known to be over.
+    pub fn has_ended(&self) -> bool {
+        self.ended_at().is_some()
+    }
+
     /// When it was noticed, and its member. That identifies and orders failures.
     pub fn key(&self) -> (UnixTime, &str) {
         (self.outage.noticed_at, self.outage.member.as_str())
@@ -163,6 +174,14 @@ impl Failure {
 
     /// Returns how many instances were seen running at home or elsewhere, and when the last of them was.
     pub(crate) fn started(&self, is_at_home: bool) -> Option<(usize, UnixTime)> {
+        if let Some(cluster) = &self.cluster {
+            let parts = cluster.parts.iter().filter_map(|part| part.started(is_at_home));
+            return parts.reduce(|(count, at), (more, later)| (count + more, at.max(later)));
+        }
+        // Behind a valve, they never stopped.
+        if is_at_home && self.server.is_found_later && self.server.booted_at.is_none() {
+            return None;
+        }
         let times = self.outage.instances.iter().filter_map(|instance| match &instance.end {
             Some((at, InstanceEnd::Runs(member))) if (member == self.member()) == is_at_home => Some(*at),
             _ => None,
@@ -172,19 +191,22 @@ impl Failure {
 
     /// Describes the failure for a list.
     pub fn summary(&self, now: UnixTime) -> Incident {
-        let Self { outage, server, is_followed, .. } = self;
+        let Self { outage, server, is_followed, cluster, .. } = self;
         let state = match (server.until, self.ended_at()) {
             (None, _) if !is_followed => IncidentState::Unknown,
+            (None, _) if cluster.is_some() => IncidentState::ClusterAway,
             (None, _) => IncidentState::ServerAway,
             (Some(_), None) => IncidentState::InstancesDown,
             (Some(_), Some(_)) => IncidentState::Ended,
         };
         let away_secs =
             server.until.or(is_followed.then_some(now)).map(|until| until.saturating_sub(server.from));
-        let has_all_instances = *is_followed && !self.is_seen_late;
+        let has_all_instances =
+            *is_followed && !self.is_seen_late && (cluster.is_none() || !outage.instances.is_empty());
         Incident {
             id: self.id(),
-            member: outage.member.to_string(),
+            member: if cluster.is_some() { String::new() } else { outage.member.to_string() },
+            members: cluster.iter().flat_map(|it| it.members(|_| true)).collect(),
             state: OpenEnum::Known(state),
             began_at: iso(server.from),
             start: OpenEnum::Known(self.start()),
@@ -200,26 +222,22 @@ impl Failure {
     fn sentence(&self, away_secs: Option<u64>, now: UnixTime) -> String {
         let member = self.member();
         let Some(away) = away_secs.map(format_downtime) else { return format!("{member} was proven off.") };
-        let server = match &self.server {
+        let server = match &self.cluster {
             _ if !self.is_followed => return format!("{member} was away for at least {away}."),
-            ServerDowntime { until: None, .. } => format!("{member} has been away for {away}."),
-            ServerDowntime { is_removed: true, .. } => {
-                format!("{member} was away for {away}, and was removed.")
-            }
-            _ => format!("{member} was away for {away}."),
+            Some(cluster) => cluster.sentences(now),
+            None => self.server.sentences(member.as_str(), "", now),
         };
-        let longest = format_downtime(self.outage.longest_instance_downtime(now).unwrap_or_default());
-        let still_down = self.outage.instances.iter().filter(|instance| instance.end.is_none()).count();
-        match (still_down, self.outage.instances.len()) {
-            (0, _) if self.is_seen_late => server,
-            (1.., _) if self.outage.is_in_doubt() => {
+        let is_any_down = self.outage.instances.iter().any(|instance| instance.end.is_none());
+        match self.outage.instance_sentences() {
+            _ if self.is_seen_late && !is_any_down => server,
+            _ if is_any_down && self.outage.is_in_doubt() => {
                 format!("{server} It still answers, so its instances may run.")
             }
-            (0, 0) => format!("{server} No instance went down with it."),
-            (0, 1) => format!("{server} 1 instance was down for at most {longest}."),
-            (0, count) => format!("{server} {count} instances were down for at most {longest}."),
-            (1, _) => format!("{server} 1 instance is still down."),
-            (count, _) => format!("{server} {count} instances are still down."),
+            Some(instances) => format!("{server} {instances}"),
+            None if self.cluster.is_some() => {
+                format!("{server} What that meant for the instances is not known.")
+            }
+            None => format!("{server} No instance went down with it."),
         }
     }
 }

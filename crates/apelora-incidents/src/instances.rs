@@ -66,6 +66,15 @@ fn lower_first(sentence: &str) -> String {
 
 /// Describes the instances that went down, and those that were only moved. The longest downtime comes first.
 pub(crate) fn describe(failure: &Failure, rows: &[AuditRow], now: UnixTime) -> Vec<IncidentInstance> {
+    let mut instances = match &failure.cluster {
+        Some(cluster) => cluster.parts.iter().flat_map(|part| of_member(part, &[], now)).collect(),
+        None => of_member(failure, rows, now),
+    };
+    instances.sort_by_key(|it| (Reverse(it.downtime_secs), it.project.clone(), it.name.clone()));
+    instances
+}
+
+fn of_member(failure: &Failure, rows: &[AuditRow], now: UnixTime) -> Vec<IncidentInstance> {
     let restarts = rows.iter().filter_map(Restart::of).filter(|restart| restart.at >= failure.server.from);
     let mut restarts: BTreeMap<_, _> =
         restarts.map(|restart| ((restart.project, restart.name), restart)).collect();
@@ -79,13 +88,11 @@ pub(crate) fn describe(failure: &Failure, rows: &[AuditRow], now: UnixTime) -> V
         name: restart.name.to_owned(),
         moved_to: restart.moved_to().map(str::to_owned),
         is_down: false,
+        is_left_stopped: false,
         down_until: None,
         downtime_secs: None,
         sentence: restart.problem().unwrap_or_else(|| format!("It {}.", restart.detail)),
     }));
-    instances.sort_by_key(|instance| {
-        (Reverse(instance.downtime_secs), instance.project.clone(), instance.name.clone())
-    });
     instances
 }
 
@@ -100,7 +107,14 @@ fn with_downtime(
         None if failure.outage.is_in_doubt() => "It may still run.".to_owned(),
         None => "It is still down.".to_owned(),
         Some(InstanceEnd::Runs(member)) if member == failure.member() => {
-            format!("It came back with {member}.")
+            match failure
+                .server
+                .valve
+                .filter(|_| failure.server.is_found_later && failure.server.booted_at.is_none())
+            {
+                Some(_) => format!("It was cut off until the valve of {member} opened."),
+                None => format!("It came back with {member}."),
+            }
         }
         Some(InstanceEnd::Runs(member)) => {
             moved_to = Some(member.as_str());
@@ -114,6 +128,7 @@ fn with_downtime(
         name: downtime.name.clone(),
         moved_to: moved_to.map(str::to_owned),
         is_down: downtime.end.is_none() && !failure.outage.is_in_doubt(),
+        is_left_stopped: downtime.is_left_stopped(),
         down_until: downtime.until().map(iso),
         downtime_secs: Some(downtime.until().unwrap_or(now).saturating_sub(downtime.from)),
         sentence: match restart.and_then(Restart::problem) {

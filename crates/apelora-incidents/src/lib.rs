@@ -2,10 +2,11 @@
 //!
 //! The leader follows each [`Outage`](apelora_fencing::outage::Outage), and its last audit row has all of it. A
 //! [`Failure`] is such an outage after a server's failure, or a proof that no outage covers. [`detail()`] adds the
-//! other audit rows of that time.
+//! other audit rows of that time. An outage of the cluster is a failure too, which sums up those of its members.
 
 mod availability;
 mod clock;
+mod cluster;
 mod earlier;
 mod failure;
 mod instances;
@@ -15,13 +16,15 @@ mod steps;
 #[cfg(test)]
 mod tests;
 
-use apelora_api::{AuditRow, FenceRecord, IncidentDetail, IncidentStart};
+use apelora_api::{AuditRow, FenceRecord, IncidentDetail, IncidentStart, IncidentStep};
 use apelora_fencing::outage::UnixTime;
 
-pub use availability::{AvailabilityInput, Spans, YEAR_SECS, availability};
+pub use availability::{
+    AvailabilityInput, Spans, YEAR_SECS, availability, availability_sentences, not_watched_secs,
+};
 pub use clock::{format_offset, iso, unix_time, utc};
 pub use failure::{Failure, PastProof, failures, id, id_in, parse_id};
-pub use markdown::{limit_word, markdown};
+pub use markdown::{downtime_text, limit_word, markdown};
 pub use newest::Newest;
 pub use steps::is_refusal_during_boot;
 
@@ -39,6 +42,24 @@ pub fn detail(
     records.retain(|record| clock::parse(&record.intent_at).is_some_and(|at| failure.covers(at)));
     records.sort_by_key(|record| record.seq);
     let steps = steps::steps(&failure, rows, &records);
+    IncidentDetail {
+        incident: failure.summary(now),
+        instances: instances::describe(&failure, rows, now),
+        notes: notes(&failure, &steps),
+        steps,
+        records,
+    }
+}
+
+fn notes(failure: &Failure, steps: &[IncidentStep]) -> Vec<String> {
+    if let Some(cluster) = &failure.cluster {
+        return cluster.notes();
+    }
+    if failure.server.is_found_later {
+        let note = "Apelora did not see it away, and learnt of this afterwards from its lease agent or its uptime. Downtime \
+                    counts from the earliest time at which it may have failed, for the instances that it had afterwards.";
+        return vec![note.to_owned()];
+    }
     let mut notes = vec![
         match failure.start() {
             IncidentStart::LastAnswer => {
@@ -46,7 +67,7 @@ pub fn detail(
                  from that answer until an instance was seen running, so it is an upper limit."
             }
             IncidentStart::Estimate => {
-                "Incus did not report its last heartbeat, so the start is the earliest time at which it may have failed. \
+                "Its last heartbeat before the failure is not known, so the start is the earliest time at which it may have failed. \
                  Downtime counts from then until an instance was seen running."
             }
             IncidentStart::FirstRecord => {
@@ -62,13 +83,7 @@ pub fn detail(
         );
     } else if failure.start() != IncidentStart::FirstRecord && steps.iter().all(|step| step.target.is_none())
     {
-        notes.push("No target has accepted a message about it.".to_owned());
+        notes.push("No message about it is recorded as accepted by a target.".to_owned());
     }
-    IncidentDetail {
-        incident: failure.summary(now),
-        instances: instances::describe(&failure, rows, now),
-        steps,
-        records,
-        notes,
-    }
+    notes
 }

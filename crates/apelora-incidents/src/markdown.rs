@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use apelora_api::{Incident, IncidentDetail, IncidentStart};
+use apelora_api::{Incident, IncidentDetail, IncidentInstance, IncidentStart};
 use apelora_fencing::foreign_text::quotable;
 use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::time::format_downtime;
@@ -14,12 +14,17 @@ pub fn limit_word(incident: &Incident) -> &'static str {
     if incident.start == IncidentStart::FirstRecord { "at least" } else { "at most" }
 }
 
+/// Formats the downtime of an instance. One that was left stopped has no limit.
+pub fn downtime_text(instance: &IncidentInstance) -> Option<String> {
+    instance.downtime_secs.filter(|_| !instance.is_left_stopped).map(format_downtime)
+}
+
 /// Writes an incident as Markdown with tables. Times are in UTC.
 pub fn markdown(detail: &IncidentDetail) -> String {
     let IncidentDetail { incident, steps, instances, records, notes } = detail;
     let mut text = format!(
         "# Failure of {}, {} UTC\n\n{}\n\nIncident {}\n\n## Timeline\n\n| Time (UTC) | After | What happened | By |\n|---|--:|---|---|\n",
-        escape(&incident.member),
+        escape(if incident.is_of_cluster() { "the cluster" } else { &incident.member }),
         readable(&incident.began_at),
         escape(&incident.sentence),
         escape(&incident.id),
@@ -44,7 +49,7 @@ pub fn markdown(detail: &IncidentDetail) -> String {
     for instance in instances {
         let cells = [
             InstanceId::label(&instance.project, &instance.name),
-            instance.downtime_secs.map(format_downtime).unwrap_or_default(),
+            downtime_text(instance).unwrap_or_default(),
             instance.moved_to.clone().unwrap_or_default(),
             instance.sentence.clone(),
         ];

@@ -4,15 +4,16 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use apelora_fencing::MemberName;
-use apelora_fencing::outage::{Outage, UnixTime};
+use apelora_fencing::outage::{ClusterOutage, Outage, UnixTime};
 
-use crate::{Failure, PastProof, failures};
+use crate::{Failure, PastProof, cluster, failures};
 
 /// Collects the newest failures whose [keys](Failure::key) pass a filter.
 #[derive(Debug)]
 pub struct Newest<F> {
     is_wanted: F,
     count: usize,
+    clusters: Vec<ClusterOutage>,
     /// All outages of servers. Those beyond the page still cover proofs, and end the windows of their neighbours.
     outages: Vec<Outage>,
     /// The key and index of each outage that still has its instances, the oldest on top.
@@ -22,11 +23,24 @@ pub struct Newest<F> {
 impl<F: Fn((UnixTime, &str)) -> bool> Newest<F> {
     /// Begins to look for `count` failures.
     pub const fn new(count: usize, is_wanted: F) -> Self {
-        Self { is_wanted, count, outages: Vec::new(), whole: BinaryHeap::new() }
+        Self { is_wanted, count, clusters: Vec::new(), outages: Vec::new(), whole: BinaryHeap::new() }
+    }
+
+    /// Takes the outages of the cluster. They must come before those of members.
+    pub fn set_clusters(&mut self, clusters: Vec<ClusterOutage>) {
+        self.clusters = clusters;
+    }
+
+    /// Whether `outage` belongs to an outage of the cluster.
+    pub fn is_part(&self, outage: &Outage) -> bool {
+        self.clusters.iter().any(|cluster| cluster.includes(outage))
     }
 
     /// Takes an outage. They may come in any order.
     pub fn add(&mut self, mut outage: Outage) {
+        if self.is_part(&outage) {
+            return self.outages.push(outage);
+        }
         if outage.is_incident() && (self.is_wanted)((outage.noticed_at, outage.member.as_str())) {
             self.whole.push(Reverse((outage.noticed_at, outage.member.clone(), self.outages.len())));
         } else {
@@ -40,9 +54,18 @@ impl<F: Fn((UnixTime, &str)) -> bool> Newest<F> {
         }
     }
 
-    /// Returns the failures as [`failures`] does.
+    /// Returns the failures as [`failures`] does, and the outages of the cluster among them.
     pub fn finish(self, proofs: Vec<PastProof>) -> Vec<Failure> {
-        let all = failures(self.outages, proofs).into_iter();
-        all.filter(|failure| (self.is_wanted)(failure.key())).take(self.count).collect()
+        self.select(proofs, |_| true)
+    }
+
+    /// Returns those that have not ended. The ended outages that were added must be [parts](Self::is_part).
+    pub fn finish_open(self) -> Vec<Failure> {
+        self.select(Vec::new(), |failure| !failure.has_ended())
+    }
+
+    fn select(self, proofs: Vec<PastProof>, keeps: fn(&Failure) -> bool) -> Vec<Failure> {
+        let all = cluster::merge(failures(self.outages, proofs), &self.clusters).into_iter();
+        all.filter(|failure| keeps(failure) && (self.is_wanted)(failure.key())).take(self.count).collect()
     }
 }

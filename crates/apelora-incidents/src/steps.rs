@@ -1,7 +1,9 @@
 //! Puts a failure's times, fence records and audit rows in one order.
 
 use apelora_api::{AuditRow, FenceRecord, IncidentStart, IncidentStep, NOAUTH_USER};
-use apelora_fencing::outage::{Cause, DELIVERED, DOWNTIME_ENDED, INCIDENT_ENDED, SILENT, UnixTime};
+use apelora_fencing::outage::{
+    Cause, DELIVERED, DOWNTIME_ENDED, INCIDENT_ENDED, SILENT, UnixTime, WATCH_RESUMED,
+};
 use apelora_fencing::time::format_downtime;
 use apelora_fencing::write::{AuditAction, RecordOutcome};
 use apelora_fencing::{ReasonCode, Way};
@@ -28,7 +30,11 @@ fn draft(at: UnixTime, kind: &str, sentence: String) -> Draft {
 pub(crate) fn steps(failure: &Failure, rows: &[AuditRow], records: &[FenceRecord]) -> Vec<IncidentStep> {
     // Within one second, the order of this list counts.
     let mut drafts = vec![first_step(failure)];
-    if failure.is_followed && !failure.is_seen_late {
+    if failure.is_followed
+        && !failure.is_seen_late
+        && !failure.server.is_found_later
+        && failure.cluster.is_none()
+    {
         drafts.push(draft(
             failure.outage.noticed_at,
             SILENT,
@@ -37,7 +43,21 @@ pub(crate) fn steps(failure: &Failure, rows: &[AuditRow], records: &[FenceRecord
     }
     drafts.extend(records.iter().filter(|record| record.permit_at.is_some()).flat_map(record_steps));
     drafts.extend(rows.iter().filter_map(|row| row_step(failure, row)));
-    drafts.extend(last_steps(failure));
+    match &failure.cluster {
+        Some(cluster) => {
+            drafts.extend(cluster.parts.iter().flat_map(told_steps));
+            drafts.extend(
+                cluster
+                    .outage
+                    .until
+                    .map(|at| draft(at, "back", "Apelora sees the cluster again.".to_owned())),
+            );
+            let with_return =
+                cluster.parts.iter().filter(|it| !it.server.is_found_later || it.server.booted_at.is_some());
+            drafts.extend(with_return.flat_map(last_steps));
+        }
+        None => drafts.extend(told_steps(failure).chain(last_steps(failure))),
+    }
     drafts.sort_by_key(|draft| draft.at);
     let step = |same: &[Draft]| {
         let Draft { at, kind, sentence, actor, target } = &same[0];
@@ -58,13 +78,30 @@ pub(crate) fn steps(failure: &Failure, rows: &[AuditRow], records: &[FenceRecord
 fn first_step(failure: &Failure) -> Draft {
     let member = failure.member();
     let (kind, sentence) = match failure.start() {
-        IncidentStart::LastAnswer => ("last_answer", format!("{member} answers for the last time.")),
-        IncidentStart::Estimate => {
-            ("last_answer", format!("{member} fails at about this time, or a little later."))
+        _ if failure.cluster.is_some() => {
+            ("last_answer", "Apelora sees the cluster for the last time.".to_owned())
         }
+        _ if failure.server.is_found_later => {
+            ("last_answer", format!("{member} fails at this time at the earliest."))
+        }
+        IncidentStart::LastAnswer => ("last_answer", format!("{member} answers for the last time.")),
+        IncidentStart::Estimate => ("last_answer", format!("{member} fails at about this time, or later.")),
         IncidentStart::FirstRecord => (SILENT, format!("{member} is Offline already.")),
     };
     draft(failure.server.from, kind, sentence)
+}
+
+/// The steps that the member has told of afterwards.
+fn told_steps(failure: &Failure) -> impl Iterator<Item = Draft> {
+    let (member, server) = (failure.member(), &failure.server);
+    let steps = [
+        server.valve.map(|it| draft(it.from, "valve_closed", format!("The valve of {member} closes."))),
+        server
+            .valve
+            .map(|it| draft(it.until, "valve_opened", format!("The valve of {member} is open again."))),
+        server.booted_at.map(|at| draft(at, "booted", format!("{member} boots."))),
+    ];
+    steps.into_iter().flatten()
 }
 
 fn record_steps(record: &FenceRecord) -> impl Iterator<Item = Draft> {
@@ -104,6 +141,9 @@ fn row_step(failure: &Failure, row: &AuditRow) -> Option<Draft> {
         DELIVERED if field("incident") == Some(&failure.id()) => {
             target = field("target").map(str::to_owned);
             format!("{} is told: {}.", field("target")?, field("title")?)
+        }
+        action if failure.cluster.is_some() && (row.member.is_some() || action == WATCH_RESUMED) => {
+            return None;
         }
         _ if is(AuditAction::MayRunTwice) || row.action.starts_with("cluster.member.double_run") => {
             row.summary.clone()

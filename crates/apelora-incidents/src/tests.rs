@@ -1,6 +1,8 @@
 use apelora_api::{AuditRow, Downtime, IncidentState, WatchedPeriod};
 use apelora_fencing::Incarnation;
-use apelora_fencing::outage::{Cause, Gap, InstanceDowntime, InstanceEnd, Outage, ServerDowntime};
+use apelora_fencing::outage::{
+    Cause, ClosedValve, ClusterOutage, Gap, InstanceDowntime, InstanceEnd, Outage, ServerDowntime,
+};
 use serde_json::{Value, json};
 
 use super::*;
@@ -15,15 +17,9 @@ fn outage(from: u64, until: Option<u64>, cause: Cause) -> Outage {
     Outage {
         member: "s3".into(),
         noticed_at: from + 25,
-        server: Some(ServerDowntime {
-            from,
-            is_estimated: false,
-            until,
-            is_removed: false,
-            has_stopped: true,
-        }),
+        server: Some(ServerDowntime { from, until, has_stopped: true, ..ServerDowntime::default() }),
         cause,
-        instances: vec![InstanceDowntime { project: "default".into(), name: "web".into(), from, end }],
+        instances: vec![InstanceDowntime { end, ..InstanceDowntime::new("default", "web", from) }],
     }
 }
 
@@ -185,6 +181,7 @@ fn the_instances_of_a_server_that_answers_are_not_called_down() {
         gaps: &[],
         members: &[],
         instances: &[],
+        interrupted: &[],
     };
     assert_eq!(availability(&input).instances.len(), 0);
 }
@@ -221,6 +218,7 @@ fn downtime_is_split_by_period_and_cause() {
         gaps: &[Gap { from: now - 50 * DAY, until: now - 49 * DAY }],
         members: &["s1", "s3"],
         instances: &[("shop", "db")],
+        interrupted: &[],
     };
     let result = availability(&input);
     let downtime = |days, outages, unplanned_secs, planned_secs| Downtime {
@@ -259,4 +257,77 @@ fn each_page_equals_that_part_of_all_failures() {
         outages.iter().for_each(|outage| newest.add(outage.clone()));
         assert_eq!(newest.finish(proofs.clone()), all[index..all.len().min(index + 3)]);
     }
+}
+
+#[test]
+fn only_instances_that_ran_again_get_a_limit() {
+    let mut crash = outage(T, Some(T + 100), Cause::Unplanned);
+    for (name, end) in
+        [("batch", Some(InstanceEnd::Stopped)), ("tmp", Some(InstanceEnd::Deleted)), ("db", None)]
+    {
+        let end = end.map(|end| (T + 90, end));
+        crash.instances.push(InstanceDowntime { end, ..InstanceDowntime::new("default", name, T) });
+    }
+    let detail = detail(&failures(vec![crash.clone()], Vec::new())[0], &[], Vec::new(), T + 200);
+    assert_eq!(
+        detail.incident.sentence,
+        "s3 was away for 100 s. 1 instance is still down. 1 instance was down for at most 60 s. 1 instance was left \
+         stopped. 1 instance was deleted."
+    );
+    assert!(markdown(&detail).contains("| batch |  |"));
+
+    let outages = &Spans::from_iter([crash]);
+    for (interrupted, rest) in [(&[("default", "batch")][..], " 1 instance is still stopped."), (&[], "")] {
+        let (now, known_since) = (T + 200, Some(T));
+        let all = availability(&AvailabilityInput {
+            now,
+            known_since,
+            outages,
+            gaps: &[],
+            members: &[],
+            instances: &[],
+            interrupted,
+        });
+        let expected = format!("4 instances had unplanned downtime. 1 instance is still down.{rest}");
+        assert_eq!(availability_sentences(&all, &all.periods[0]), expected);
+    }
+}
+
+#[test]
+fn each_outage_of_the_cluster_is_one_incident_with_its_valves() {
+    let closed = |member: &str, from| {
+        let mut part = Outage { member: member.into(), ..outage(from, Some(from + 60), Cause::Unplanned) };
+        let server = part.server.as_mut().unwrap();
+        (server.is_found_later, server.valve) =
+            (true, Some(ClosedValve { from: from + 40, until: from + 60 }));
+        part.instances[0].end = Some((from + 60, InstanceEnd::Runs(member.into())));
+        part
+    };
+    let mut newest = Newest::new(9, |_: (u64, &str)| true);
+    let cluster = |from| ClusterOutage { from, until: Some(from + 70), is_observed: true };
+    newest.set_clusters(vec![cluster(T), cluster(T + 75), cluster(T + DAY)]);
+    for part in
+        [closed("s2", T), closed("s1", T), closed("s1", T + 68), outage(T + 80, None, Cause::Unplanned)]
+    {
+        newest.add(part);
+    }
+    let [plain, dark, second, first] = &newest.finish(Vec::new())[..] else { panic!("not four failures") };
+    let [plain, second, first] = [plain, second, first].map(|it| detail(it, &[], Vec::new(), T + 2 * DAY));
+    assert_eq!(
+        first.incident.sentence,
+        "Apelora had no answer from the cluster for 70 s. s1 and s2 had closed valves for at most 20 s. 2 instances were \
+         down for at most 60 s."
+    );
+    let expected = [
+        (0, "Apelora sees the cluster for the last time."),
+        (40, "The valve of s1 closes."),
+        (40, "The valve of s2 closes."),
+        (60, "The valve of s1 is open again."),
+        (60, "The valve of s2 is open again."),
+        (70, "Apelora sees the cluster again."),
+    ];
+    assert_eq!(timeline(&first), expected);
+    assert_eq!(second.incident.members, ["s1", "s3"]);
+    assert!(second.incident.sentence.contains("s3 is still away.") && second.notes[1].contains(&dark.id()));
+    assert!(plain.incident.sentence.ends_with("is not known.") && plain.incident.instances_down.is_none());
 }

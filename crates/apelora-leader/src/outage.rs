@@ -13,10 +13,15 @@ use crate::{Recovery, Supervisor};
 const HEARTBEAT_PRECISION: Duration = Duration::from_secs(1);
 
 impl Recovery {
-    /// Takes a sample. Returns `None` unless the leader has a recent member list and knows the instances.
+    /// Takes a sample, which is empty if the cluster has just failed to answer.
+    ///
+    /// Returns `None` if the latest pass is old, or the leader does not know the instances yet.
     pub fn sample(&self, now: BootTime, supervisor: &Supervisor) -> Option<Sample> {
-        let view = supervisor.view().filter(|_| self.is_loaded())?;
-        if now.since(view.requested_at()) > supervisor.limits().lease_ttl {
+        let is_recent = |at| now.since(at) <= supervisor.limits().lease_ttl;
+        let Some(view) = supervisor.view() else {
+            return is_recent(supervisor.decided_at()?).then(Sample::default);
+        };
+        if !self.is_loaded() || !is_recent(view.requested_at()) {
             return None;
         }
         let is_moving = |status: &ListedStatus| matches!(status, ListedStatus::Moved(moved) if *moved != EvacuationStatus::Evacuated);
@@ -38,6 +43,7 @@ fn member(now: BootTime, supervisor: &Supervisor, name: &MemberName) -> MemberSa
         is_planned: (member.is_evacuated() || member.row().is_some_and(MemberColumns::is_locked))
             && !is_confirmed,
         uptime: member.booted_at().map(|at| now.since(at)),
+        valve: member.valve(now),
     }
 }
 

@@ -1,17 +1,18 @@
 //! The Availability page: the downtime of each server and instance.
 
-use apelora_api::{Availability, Downtime, Downtimes, PERIOD_DAYS, WatchedPeriod};
+use apelora_api::{Availability, Downtime, Downtimes, OpenEnum, PERIOD_DAYS, StillDown, WatchedPeriod};
 use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::time::format_downtime;
+use apelora_incidents::availability_sentences;
 use maud::{Markup, html};
 
 use crate::form::Form;
 use crate::headline::Headline;
 use crate::incidents::{self, AVAILABILITY_URL};
 use crate::layout::{Section, Viewer};
-use crate::member_state::Tone;
+use crate::member_state::{Tone, badge};
 use crate::pager::Pager;
-use crate::text::{count, query_string, user_text};
+use crate::text::{query_string, user_text};
 use crate::time_format::PageTime;
 
 /// Maximum number of instances per page.
@@ -29,7 +30,7 @@ pub fn availability(viewer: &Viewer, all: &Availability, query: &str) -> String 
         (Downtimes::worst_first(&all.servers, days), Downtimes::worst_first(&all.instances, days));
     let pager = Pager::new(&instances, PAGE_SIZE, form.get("page").parse().unwrap_or_default());
     let content = html! {
-        (headline(viewer.clock(), all, days, &instances).render(None))
+        (headline(viewer.clock(), all, days).render(None))
         (incidents::tabs(true))
         section #instances.card {
             div.heading {
@@ -46,7 +47,13 @@ pub fn availability(viewer: &Viewer, all: &Availability, query: &str) -> String 
         section #servers.card { h2 { "Servers, in the last " (days) " days" } (table("Server", &servers)) }
         p.quiet {
             "Each time is an upper limit, from the last sign of life to the first one after it. It is planned while the "
-            "server is locked or evacuated. An instance that its owner stops is not down."
+            "server is locked or evacuated. An instance that its owner stops is not down. One that a failure has left "
+            "stopped counts only until Apelora saw that."
+        }
+        nav.actions aria-label="Export" {
+            a.button href={ "/apelora/v1/availability?format=csv&days=" (days) } download={ "availability-" (days) "-days.csv" } {
+                "These " (days) " days as CSV"
+            }
         }
     };
     viewer.page(Some(Section::Incidents), "Availability", &content)
@@ -54,18 +61,14 @@ pub fn availability(viewer: &Viewer, all: &Availability, query: &str) -> String 
 
 type Row<'a> = (&'a Downtimes, Downtime);
 
-fn headline(clock: PageTime, all: &Availability, days: u16, instances: &[Row<'_>]) -> Headline {
+fn headline(clock: PageTime, all: &Availability, days: u16) -> Headline {
     let (Some(since), Some(period)) =
         (&all.known_since, all.periods.iter().find(|period| period.days == days))
     else {
         return Headline::new(Tone::Wait, "No downtime is known: no worker has recorded any time yet.");
     };
-    let title = match instances.iter().filter(|(_, downtime)| downtime.unplanned_secs > 0).count() {
-        0 => "Apelora saw no unplanned downtime of an instance.".to_owned(),
-        number => format!("{} had unplanned downtime.", count(number, "instance")),
-    };
     let WatchedPeriod { watched_secs, not_watched_secs, unknown_secs, .. } = *period;
-    Headline::new(Tone::Fine, title).with_rest(html! {
+    Headline::new(tone(all, period), availability_sentences(all, period)).with_rest(html! {
         p #watched {
             "Of the last " (days) " days, it watched " (format_downtime(watched_secs))
             @if not_watched_secs > 0 { ", and was " b { "not watching for " (format_downtime(not_watched_secs)) } }
@@ -75,26 +78,72 @@ fn headline(clock: PageTime, all: &Availability, days: u16, instances: &[Row<'_>
     })
 }
 
+/// Green needs a period that was watched throughout, and had no unplanned downtime.
+fn tone(all: &Availability, period: &WatchedPeriod) -> Tone {
+    let has_failed = |it: &Downtimes| it.within(period.days).unplanned_secs > 0;
+    let mut rows = all.instances.iter().chain(&all.servers);
+    if rows.clone().any(|it| has_failed(it) && it.still == Some(OpenEnum::Known(StillDown::Down))) {
+        Tone::Wrong
+    } else if period.not_watched_secs > 0 || rows.any(|it| has_failed(it) || it.still.is_some()) {
+        Tone::Wait
+    } else if period.unknown_secs > 0 {
+        Tone::Off
+    } else {
+        Tone::Fine
+    }
+}
+
 fn table(kind: &str, rows: &[Row<'_>]) -> Markup {
-    let time = |secs| html! { @if secs == 0 { span.quiet { "none" } } @else { (format_downtime(secs)) } };
+    let time =
+        |secs| html! { @if secs == 0 { span.quiet { "none seen" } } @else { (format_downtime(secs)) } };
     html! {
-        table.stacked.availability {
+        table.availability {
             thead { tr { th { (kind) } th { "Unplanned" } th { "Planned" } th { "Times down" } } }
             tbody {
-                @for (Downtimes { project, name, .. }, downtime) in rows {
+                @for (one @ Downtimes { project, name, .. }, downtime) in rows {
                     tr {
                         th scope="row" {
                             @match project {
                                 Some(project) => (user_text(&InstanceId::label(project, name))),
                                 None => a href=(incidents::list_url(name, "")) { (name) },
                             }
+                            @if let Some(label) = one.still_label() { " " (badge(Tone::Wait, label)) }
                         }
-                        td data-label="Unplanned" { (time(downtime.unplanned_secs)) }
-                        td data-label="Planned" { (time(downtime.planned_secs)) }
-                        td data-label="Times down" { (downtime.outages) }
+                        td { (time(downtime.unplanned_secs)) }
+                        td { (time(downtime.planned_secs)) }
+                        td { (downtime.outages) }
                     }
                 }
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_watched_period_without_a_failure_is_green() {
+        for (not_watched_secs, unknown_secs, unplanned_secs, still, expected) in [
+            (0, 0, 0, None, Tone::Fine),
+            (0, 9, 0, None, Tone::Off),
+            (9, 0, 0, None, Tone::Wait),
+            (0, 0, 9, None, Tone::Wait),
+            (0, 0, 0, Some(StillDown::LeftStopped), Tone::Wait),
+            (0, 0, 9, Some(StillDown::Down), Tone::Wrong),
+        ] {
+            let period = WatchedPeriod { days: 30, watched_secs: 1, not_watched_secs, unknown_secs };
+            let periods = vec![Downtime { days: 30, unplanned_secs, ..Downtime::default() }];
+            let web =
+                Downtimes { project: None, name: "web".into(), periods, still: still.map(OpenEnum::Known) };
+            let all = Availability {
+                known_since: None,
+                periods: vec![period],
+                servers: Vec::new(),
+                instances: vec![web],
+            };
+            assert_eq!(tone(&all, &period), expected, "{all:?}");
         }
     }
 }

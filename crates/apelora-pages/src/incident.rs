@@ -1,9 +1,8 @@
 //! The page of one incident: what it cost, its steps, its evidence, and the text for a report.
 
-use apelora_api::{Finding, Incident, IncidentDetail, IncidentInstance, IncidentState, IncidentStep, Status};
+use apelora_api::{Finding, Incident, IncidentDetail, IncidentInstance, IncidentStep, Status};
 use apelora_fencing::recovery::InstanceId;
-use apelora_fencing::time::format_downtime;
-use apelora_incidents::{format_offset, limit_word, markdown};
+use apelora_incidents::{downtime_text, format_offset, limit_word, markdown};
 use maud::{Markup, html};
 
 use crate::headline::Headline;
@@ -17,17 +16,23 @@ use crate::{failure_timeline, incidents, verdict};
 pub fn incident(viewer: &Viewer, detail: &IncidentDetail, status: Option<&Status>) -> String {
     let IncidentDetail { incident, steps, instances, records, notes } = detail;
     let (clock, member) = (viewer.clock(), &incident.member);
-    let is_open =
-        matches!(incident.state.known(), Some(IncidentState::ServerAway | IncidentState::InstancesDown));
-    let findings: Vec<&Finding> =
-        status.filter(|_| is_open).into_iter().flat_map(|it| it.findings_about(member)).collect();
+    let tone = incidents::state(incident).0;
+    let findings: Vec<&Finding> = match status.filter(|_| tone == Tone::Wrong) {
+        Some(status) if incident.is_of_cluster() => {
+            status.findings.iter().filter(|it| it.needs_person).collect()
+        }
+        Some(status) => status.findings_about(member).collect(),
+        None => Vec::new(),
+    };
+    let is_unsettled = incident.is_of_cluster() || instances.iter().any(|it| it.is_left_stopped);
+    let tone = if tone == Tone::Fine && is_unsettled { Tone::Off } else { tone };
     let has_moved =
         |name: &String| instances.iter().any(|it| InstanceId::label(&it.project, &it.name) == *name);
     let server =
         status.and_then(|status| status.server(member)).filter(|server| server.away.iter().any(has_moved));
     let breadcrumbs = html! { a href=(Section::Incidents.url()) { "Incidents" } " / " (incident.id) };
     let content = html! {
-        (Headline::new(incidents::state(incident).0, incident.sentence.as_str()).render(Some(breadcrumbs)))
+        (Headline::new(tone, incident.sentence.as_str()).render(Some(breadcrumbs)))
         (verdict::problems(&findings, None))
         (summary(clock, detail))
         @if !instances.is_empty() { (instance_card(incident, instances)) }
@@ -46,7 +51,11 @@ pub fn incident(viewer: &Viewer, detail: &IncidentDetail, status: Option<&Status
             }
             p.links {
                 a href={ "/apelora/v1/incidents/" (url_encode(&incident.id)) } { "As JSON" } " "
-                a href={ (Section::Audit.url()) "?member=" (url_encode(member)) } { "The audit trail of " (member) }
+                @if incident.is_of_cluster() {
+                    a href=(Section::Audit.url()) { "The audit trail" }
+                } @else {
+                    a href={ (Section::Audit.url()) "?member=" (url_encode(member)) } { "The audit trail of " (member) }
+                }
             }
         }
     };
@@ -66,12 +75,12 @@ fn summary(clock: PageTime, IncidentDetail { incident, steps, .. }: &IncidentDet
         section #summary.card {
             h2.unseen { "Summary" }
             dl.summary {
-                div { dt { "Server" } dd { a href=(server_url(&incident.member)) { (incident.member) } } }
+                div { dt { "Server" } dd { (incidents::subject(incident)) } }
                 div { dt { "State" } dd { (badge(tone, label)) } }
                 div { dt { "Began" } dd { (clock.date_and_time(&incident.began_at)) } }
                 @if let Some(at) = &incident.returned_at { div { dt { "Until" } dd { (clock.date_and_time(at)) } } }
                 div { dt { "Told" } dd { @if told.is_empty() { span.quiet { "none recorded" } } @else { (names(&told)) } } }
-                div { dt { "Acted" } dd { @if acted.is_empty() { span.quiet { "no person" } } @else { (names(&acted)) } } }
+                div { dt { "Acted" } dd { @if acted.is_empty() { span.quiet { "no person in Apelora" } } @else { (names(&acted)) } } }
             }
         }
     }
@@ -89,9 +98,9 @@ fn instance_card(incident: &Incident, instances: &[IncidentInstance]) -> Markup 
                     @for instance in instances {
                         tr {
                             th scope="row" { (user_text(&InstanceId::label(&instance.project, &instance.name))) }
-                            td.amount data-label={ "Down for " (limit_word(incident)) } { @if let Some(secs) = instance.downtime_secs { (format_downtime(secs)) } }
+                            td.amount data-label={ "Down for " (limit_word(incident)) } { (downtime_text(instance).unwrap_or_default()) }
                             td.gauge {
-                                @if let Some(secs) = instance.downtime_secs {
+                                @if let Some(secs) = instance.downtime_secs.filter(|_| !instance.is_left_stopped) {
                                     svg viewBox={ "0 0 " (longest) " 1" } preserveAspectRatio="none" aria-hidden="true" {
                                         rect.wrong[instance.is_down] width=(secs) height="1" {}
                                     }

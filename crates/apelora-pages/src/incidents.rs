@@ -68,15 +68,34 @@ pub fn incidents(viewer: &Viewer, page: &Incidents, filter: &IncidentFilter) -> 
 
 fn headline(page: &Incidents, filter: &IncidentFilter) -> Headline {
     let of = if filter.member.is_empty() { String::new() } else { format!(" of {}", filter.member) };
-    match page.incidents.iter().filter(|incident| state(incident).0 == Tone::Wrong).count() {
-        _ if !filter.marker.is_empty() => Headline::new(Tone::Fine, format!("Older incidents{of}")),
+    let calm = if page.not_watched_secs.is_some() { Tone::Wait } else { Tone::Fine };
+    let headline = match page.incidents.iter().filter(|incident| state(incident).0 == Tone::Wrong).count() {
+        _ if !filter.marker.is_empty() => return Headline::new(Tone::Off, format!("Older incidents{of}")),
         0 if page.not_watched_since.is_some() => Headline::new(Tone::Wrong, "The cluster is not watched.")
             .with_detail("An incident may be going on. The Servers page says what is wrong."),
-        _ if page.incidents.is_empty() => Headline::new(Tone::Fine, format!("No incident{of} is recorded."))
-            .with_detail("An incident begins when a server stops answering outside planned work."),
-        0 => Headline::new(Tone::Fine, format!("No incident{of} is going on.")),
+        _ if page.incidents.is_empty() => Headline::new(calm, format!("No incident{of} is recorded."))
+            .with_detail(
+                "An incident begins when a server or the cluster stops answering outside planned work.",
+            ),
+        0 if page.next.is_some() => {
+            Headline::new(calm, format!("None of the latest incidents{of} is going on."))
+        }
+        0 => Headline::new(calm, format!("No incident{of} is going on.")),
         1 => Headline::new(Tone::Wrong, format!("1 incident{of} is going on.")),
         open => Headline::new(Tone::Wrong, format!("{}{of} are going on.", count(open, "incident"))),
+    };
+    match page.not_watched_secs.map(format_downtime) {
+        Some(time) => headline.with_detail(format!(
+            "Apelora was not watching for {time} of the last 30 days, so an incident may be missing."
+        )),
+        None => headline,
+    }
+}
+
+/// Names what has failed, with a link to a server.
+pub(crate) fn subject(incident: &Incident) -> Markup {
+    html! {
+        @if incident.is_of_cluster() { "The cluster" } @else { a href=(server_url(&incident.member)) { (incident.member) } }
     }
 }
 
@@ -94,6 +113,7 @@ pub(crate) fn tabs(is_availability: bool) -> Markup {
 pub(crate) fn state(incident: &Incident) -> (Tone, &'static str) {
     match incident.state.known() {
         Some(IncidentState::ServerAway) => (Tone::Wrong, "Server away"),
+        Some(IncidentState::ClusterAway) => (Tone::Wrong, "No answer"),
         Some(IncidentState::InstancesDown) => (Tone::Wrong, "Instances down"),
         Some(IncidentState::Ended) => (Tone::Fine, "Ended"),
         Some(IncidentState::Unknown) | None => (Tone::Off, "Partly recorded"),
@@ -124,7 +144,7 @@ fn table(clock: PageTime, incidents: &[Incident]) -> Markup {
                     @let (tone, label) = state(incident);
                     tr id={ "incident-" (url_encode(&incident.id)) } {
                         th scope="row" { a href=(incident_url(&incident.id)) { (clock.date_and_time(&incident.began_at)) } }
-                        td data-label="Server" { a href=(server_url(&incident.member)) { (incident.member) } }
+                        td data-label="Server" { (subject(incident)) }
                         td data-label="State" { (badge(tone, label)) }
                         td data-label="Away for" { @if let Some(secs) = incident.away_secs { (format_downtime(secs)) } }
                         td data-label="Instances down" { @if let Some(down) = incident.instances_down { (down) } }

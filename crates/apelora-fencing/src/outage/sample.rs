@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use apelora_lease::{Closure, Time};
+
 use crate::ids::MemberName;
 use crate::recovery::InstanceId;
 
 /// What the leader sees of the cluster at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sample {
-    /// The members that the cluster lists.
+    /// The members that the cluster lists; none if it does not answer.
     pub members: Vec<MemberSample>,
     /// All instances, sorted by id.
     pub instances: Vec<InstanceSample>,
@@ -27,6 +29,22 @@ pub struct MemberSample {
     pub is_planned: bool,
     /// The time since its boot, if it tells that.
     pub uptime: Option<Duration>,
+    /// What its lease agent reports; `None` if there is no recent report.
+    pub valve: Option<ValveSample>,
+}
+
+/// What a lease agent reports about its valve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ValveSample {
+    /// The member sends nothing.
+    Closed,
+    /// The valve is open or gone.
+    Open {
+        /// The latest closure that the agent remembers.
+        closure: Option<Closure>,
+        /// The time of the sample by the agent's clock.
+        clock: Time,
+    },
 }
 
 /// Whether a member runs.
@@ -72,6 +90,8 @@ pub struct InstanceSample {
 pub enum RunState {
     /// It has been seen running for this long.
     Running(Duration),
+    /// The same, but its start may still fail.
+    Starting(Duration),
     /// Its member says that it has stopped or failed, and its owner has not stopped it. It last ran this long ago.
     Interrupted(Option<Duration>),
     /// It ran, and its member does not show it.

@@ -5,21 +5,25 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::cluster::{ClusterOutage, ClusterWatch};
+use super::hindsight::{Hindsight, PastDowntime};
 use super::sample::{InstanceSample, LastAnswer, Liveness, MemberSample, RunState, Sample};
 use super::{Cause, InstanceDowntime, InstanceEnd, Outage, ServerDowntime, UnixTime};
 use crate::ids::MemberName;
 use crate::recovery::InstanceId;
 
 /// A longer time between two samples counts as not watched. A leader takes one at least every 10 s.
-const GAP_SECS: u64 = 30;
+pub(super) const GAP_SECS: u64 = 30;
 /// How long before its last listing as Online a member may have failed, with Incus' default settings.
-const OFFLINE_THRESHOLD_SECS: u64 = 20;
+pub(super) const OFFLINE_THRESHOLD_SECS: u64 = 20;
 /// How long before a member falls silent its shutdown may have begun to stop instances.
 const SHUTDOWN_SECS: u64 = 600;
 /// How long instances may take to start after planned work has ended.
 const AUTOSTART_SECS: u64 = 300;
 /// How long an outage waits for the uptime that shows whether its member has rebooted.
 const UPTIME_WAIT_SECS: u64 = 60;
+/// How long after a gap the readings of workers may still be from inside it.
+const RESUMING_SECS: u64 = 45;
 
 /// The outages that have not ended, and how long the cluster has been watched.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +35,13 @@ pub struct OutageTracker {
     /// The members whose absence the next passes will confirm or refute. The verdict already calls them silent.
     #[serde(default)]
     pub doubts: BTreeMap<MemberName, Doubt>,
+    /// The latest time without watching that has ended.
+    #[serde(default)]
+    last_gap: Option<Gap>,
+    #[serde(default)]
+    cluster: ClusterWatch,
+    #[serde(default)]
+    hindsight: BTreeMap<MemberName, Hindsight>,
 }
 
 /// The first sample in which a member may be away. If it is, its outage is noticed then.
@@ -56,6 +67,8 @@ pub struct Gap {
 pub enum OutageEvent {
     /// The cluster is watched again.
     Resumed(Gap),
+    /// An outage of the cluster has begun, or has ended.
+    Cluster(ClusterOutage),
     /// The member has stopped answering.
     Silent(Outage),
     /// The member runs again.
@@ -66,18 +79,18 @@ pub enum OutageEvent {
 
 /// The time of a sample. A period's start is rounded down and its end up, so that it contains the true one.
 #[derive(Clone, Copy)]
-struct SampleTime(Duration);
+pub(super) struct SampleTime(Duration);
 
 impl SampleTime {
-    const fn now(self) -> UnixTime {
+    pub(super) const fn now(self) -> UnixTime {
         self.0.as_secs()
     }
 
-    const fn start(self, age: Duration) -> UnixTime {
+    pub(super) const fn start(self, age: Duration) -> UnixTime {
         self.0.saturating_sub(age).as_secs()
     }
 
-    fn end(self, age: Duration) -> UnixTime {
+    pub(super) fn end(self, age: Duration) -> UnixTime {
         let at = self.0.saturating_sub(age);
         at.as_secs() + u64::from(at.subsec_nanos() > 0)
     }
@@ -90,10 +103,42 @@ impl OutageTracker {
         (now > latest + GAP_SECS).then_some(Gap { from: latest, until: now })
     }
 
+    /// Whether `member` is away, or may be, and that is no planned work.
+    pub fn has_failed(&self, member: &MemberName) -> bool {
+        self.open.iter().any(|it| it.member == *member && it.is_incident() && it.is_server_away())
+            || self.doubts.get(member).is_some_and(|doubt| !doubt.is_planned)
+    }
+
+    /// Whether the latest sample with an answer was taken soon after a time without watching.
+    pub fn has_just_resumed(&self) -> bool {
+        let times = self.last_gap.zip(self.watched);
+        times.is_some_and(|(gap, (_, latest))| (gap.until..gap.until + RESUMING_SECS).contains(&latest))
+    }
+
+    /// The outage of the cluster that has not ended.
+    pub const fn cluster_outage(&self) -> Option<ClusterOutage> {
+        if let ClusterWatch::Down(outage) = self.cluster { Some(outage) } else { None }
+    }
+
+    /// When the cluster last answered, if it does not now. An outage counts from then, but begins only later.
+    pub fn unanswered_since(&self) -> Option<UnixTime> {
+        let (_, latest) = self.watched?;
+        matches!(self.cluster, ClusterWatch::Unanswered(_) | ClusterWatch::Down(_)).then_some(latest)
+    }
+
     /// Takes over a sample. `now` is the time since 1970 on the database's clock.
     pub fn advance(&mut self, now: Duration, sample: &Sample) -> Vec<OutageEvent> {
         let time = SampleTime(now);
-        let mut events: Vec<_> = self.present_gap(time.now()).map(OutageEvent::Resumed).into_iter().collect();
+        let gap = self.present_gap(time.now());
+        if sample.members.is_empty() {
+            return self.cluster.on_silence(time.now(), gap).into_iter().collect();
+        }
+        let instances = self.open.iter_mut().flat_map(|outage| &mut outage.instances);
+        for instance in instances.filter(|it| it.is_provisional) {
+            (instance.end, instance.is_provisional) = (None, false);
+        }
+        self.last_gap = gap.or(self.last_gap);
+        let mut events: Vec<_> = gap.map(OutageEvent::Resumed).into_iter().collect();
         let (first, previous) = self.watched.unwrap_or((time.now(), time.now()));
         self.watched = Some((first.min(time.now()), time.now()));
         let members: BTreeMap<_, _> = sample.members.iter().map(|member| (&member.name, member)).collect();
@@ -101,7 +146,10 @@ impl OutageTracker {
         let silent: Vec<_> =
             sample.members.iter().filter_map(|member| self.begin_absence(time, previous, member)).collect();
         self.follow_doubts(time, sample);
+        self.hindsight.retain(|name, _| members.contains_key(name));
+        self.look_back(time, previous, gap, sample);
         self.begin_downtimes(time, previous, sample, &members);
+        events.extend(self.cluster.on_answer(time.now(), gap, &self.open));
         events.extend(silent.into_iter().map(|index| OutageEvent::Silent(self.open[index].clone())));
 
         for mut outage in std::mem::take(&mut self.open) {
@@ -161,10 +209,68 @@ impl OutageTracker {
         let earlier = (!instances.is_empty()).then(|| Outage { instances, ..outage.clone() });
         let has_stopped = !outage.instances.is_empty();
         outage.noticed_at = doubt.map_or(time.now(), |doubt| doubt.since);
-        outage.server =
-            Some(ServerDowntime { from, is_estimated, until: None, is_removed: false, has_stopped });
+        outage.server = Some(ServerDowntime { from, is_estimated, has_stopped, ..ServerDowntime::default() });
         self.open.extend(earlier);
         Some(index)
+    }
+
+    /// Adds the downtime that the members tell of afterwards.
+    fn look_back(&mut self, time: SampleTime, previous: UnixTime, gap: Option<Gap>, sample: &Sample) {
+        for member in &sample.members {
+            let is_away = self.is_away(&member.name);
+            if let Some((hindsight, gap)) = self.hindsight.get_mut(&member.name).zip(gap) {
+                hindsight.on_gap(gap, member);
+            }
+            let hindsight =
+                self.hindsight.entry(member.name.clone()).or_insert_with(|| Hindsight::new(previous));
+            for past in hindsight.review(time, self.last_gap, member, is_away) {
+                self.add_past(time, &member.name, &past, sample);
+            }
+        }
+    }
+
+    /// Adds a past downtime of `member`, with the instances that are on it and not stopped on purpose.
+    fn add_past(&mut self, time: SampleTime, member: &MemberName, past: &PastDowntime, sample: &Sample) {
+        let (found, down) = (&past.server, self.instances_down());
+        let overlaps = |it: &ServerDowntime| it.until.is_none_or(|until| until > found.from);
+        let known =
+            self.open.iter().rposition(|it| it.member == *member && it.server.as_ref().is_some_and(overlaps));
+        let index = match known {
+            Some(index) => index,
+            // The instances that a boot has stopped may be listed before the uptime is read.
+            None if found.booted_at.is_some() => self.outage_without_absence(time, member, past.is_planned),
+            None => self.add_outage(time, member, past.is_planned),
+        };
+        let Outage { server, instances, .. } = &mut self.open[index];
+        let server = server.get_or_insert_with(|| found.clone());
+        server.absorb(found);
+        instances.iter_mut().for_each(|it| it.from = it.from.min(server.from));
+        // Instances keep running behind a valve.
+        let end = server
+            .until
+            .filter(|_| server.booted_at.is_none())
+            .map(|at| (at, InstanceEnd::Runs(member.clone())));
+        for InstanceSample { id, state, .. } in sample.instances.iter().filter(|it| it.member == *member) {
+            let end = match state {
+                _ if down.contains(id) => continue,
+                RunState::Stopped | RunState::Waiting => continue,
+                RunState::Interrupted(_) => None,
+                RunState::Running(_) | RunState::Starting(_) | RunState::Unseen => end.clone(),
+            };
+            match instances.iter_mut().find(|it| (&*it.project, &*it.name) == (&*id.project, &*id.name)) {
+                Some(listed) if listed.until() < found.until => listed.end = end,
+                Some(_) => {}
+                None => instances.push(InstanceDowntime {
+                    end,
+                    ..InstanceDowntime::new(&id.project, &id.name, server.from)
+                }),
+            }
+        }
+    }
+
+    fn instances_down(&self) -> BTreeSet<InstanceId> {
+        let listed = self.open.iter().flat_map(|outage| &outage.instances);
+        listed.filter(|it| it.end.is_none()).map(InstanceDowntime::id).collect()
     }
 
     /// Finds or adds a recent outage in which `member` has kept running.
@@ -175,16 +281,18 @@ impl OutageTracker {
                 && matches!((outage.cause, is_planned), (Cause::Planned(_), true) | (Cause::Unplanned, false))
                 && outage.noticed_at + SHUTDOWN_SECS >= time.now()
         });
-        found.unwrap_or_else(|| {
-            self.open.push(Outage {
-                member: member.clone(),
-                noticed_at: time.now(),
-                server: None,
-                cause: if is_planned { Cause::Planned(time.now()) } else { Cause::Unplanned },
-                instances: Vec::new(),
-            });
-            self.open.len() - 1
-        })
+        found.unwrap_or_else(|| self.add_outage(time, member, is_planned))
+    }
+
+    fn add_outage(&mut self, time: SampleTime, member: &MemberName, is_planned: bool) -> usize {
+        self.open.push(Outage {
+            member: member.clone(),
+            noticed_at: time.now(),
+            server: None,
+            cause: if is_planned { Cause::Planned(time.now()) } else { Cause::Unplanned },
+            instances: Vec::new(),
+        });
+        self.open.len() - 1
     }
 
     /// Begins the downtime of each instance that has just gone down.
@@ -195,8 +303,7 @@ impl OutageTracker {
         sample: &Sample,
         members: &BTreeMap<&MemberName, &MemberSample>,
     ) {
-        let listed = self.open.iter().flat_map(|outage| &outage.instances);
-        let down: BTreeSet<_> = listed.filter(|it| it.end.is_none()).map(InstanceDowntime::id).collect();
+        let down = self.instances_down();
         let may_be_down =
             |it: &&InstanceSample| matches!(it.state, RunState::Interrupted(_) | RunState::Unseen);
         for InstanceSample { id, member, state } in sample.instances.iter().filter(may_be_down) {
@@ -218,8 +325,7 @@ impl OutageTracker {
                 }
                 (None, ..) => continue,
             };
-            let (project, name) = (id.project.to_string(), id.name.to_string());
-            self.open[index].instances.push(InstanceDowntime { project, name, from, end: None });
+            self.open[index].instances.push(InstanceDowntime::new(&id.project, &id.name, from));
         }
     }
 }
@@ -240,7 +346,12 @@ impl Outage {
                 Some(InstanceSample { state: RunState::Stopped, .. }) => {
                     (Duration::ZERO, InstanceEnd::Stopped)
                 }
-                Some(InstanceSample { state: RunState::Running(age), member, .. }) => {
+                Some(InstanceSample {
+                    state: state @ (RunState::Running(age) | RunState::Starting(age)),
+                    member,
+                    ..
+                }) => {
+                    instance.is_provisional = matches!(state, RunState::Starting(_));
                     // An older sighting says nothing about this outage.
                     let is_new = time.end(*age) >= self.noticed_at;
                     (if is_new { *age } else { Duration::ZERO }, InstanceEnd::Runs(member.clone()))
@@ -285,7 +396,7 @@ impl Outage {
 
     /// Returns whether the outage has ended. Instances that turn out to have kept running are dropped.
     fn conclude(&mut self, time: SampleTime, member: Option<&MemberSample>) -> bool {
-        if self.is_server_away() || self.instances.iter().any(|instance| instance.end.is_none()) {
+        if self.is_server_away() || self.instances.iter().any(|it| it.end.is_none() || it.is_provisional) {
             return false;
         }
         match &self.server {

@@ -210,7 +210,7 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Response, ApiError> {
             let mut out = String::new();
             csv::write_row(&mut out, COLUMNS);
             rows.for_each(|row| write_csv(&row, &mut out));
-            let csv = HeaderValue::from_static("text/csv; charset=utf-8; header=present");
+            let csv = HeaderValue::from_static(csv::CONTENT_TYPE);
             Success::content(csv, out).with_next_link(next).into_response()
         }
     })

@@ -1,5 +1,8 @@
 //! Writes CSV rows for spreadsheets. Source: RFC 4180.
 
+/// The media type of such rows after a header.
+pub(super) const CONTENT_TYPE: &str = "text/csv; charset=utf-8; header=present";
+
 /// Characters that can make a spreadsheet read a cell as a formula.
 ///
 /// Their full-width forms are included. Some spreadsheets skip a tab or a line break before such a character.

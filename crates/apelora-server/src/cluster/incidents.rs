@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use apelora_api::{AuditRow, FenceRecord, IncidentDetail, Incidents};
 use apelora_fencing::MemberName;
-use apelora_fencing::outage::{Outage, UnixTime, WATCH_RESUMED};
-use apelora_incidents::{Failure, Newest, PastProof, iso, parse_id, unix_time, utc};
+use apelora_fencing::outage::{CLUSTER, DELIVERED, Outage, UnixTime, WATCH_RESUMED};
+use apelora_incidents::{Failure, Newest, PastProof, iso, not_watched_secs, parse_id, unix_time, utc};
 use apelora_store::{AuditQuery, OpenOutages, ProofQuery, RecordQuery};
 use axum::extract::Path;
 
@@ -24,13 +24,16 @@ const ROWS_MAX: u32 = 5_000;
 /// Maximum number of fence records of an incident. The latest ones are shown.
 const RECORDS_MAX: usize = 20;
 
-/// Lists the failures of servers, newest first.
+/// How far back the list tells of times without watching.
+const MONTH_SECS: u64 = 30 * 86_400;
+
+/// Lists the failures of servers and of the cluster, newest first.
 #[utoipa::path(
     get,
     path = INCIDENTS,
     operation_id = "ListIncidents",
     params(
-        ("member" = Option<String>, Query, description = "Only incidents of this member"),
+        ("member" = Option<String>, Query, description = "Only incidents of this member, or with `cluster` the outages of the cluster"),
         ("open" = Option<String>, Query, description = "`true`: only incidents that have not ended"),
         ("limit" = Option<String>, Query, description = "Incidents on a page, 1 to 1000"),
         ("marker" = Option<String>, Query, description = "The id of the last incident of the page before"),
@@ -49,12 +52,20 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Json<Incidents>, ApiErr
     let _turn = if member.is_none() && !only_open { Some(call.app.history_turn().await) } else { None };
     let open = call.app.store().open_outages().await.map_err(store_error)?;
     let (now, not_watched_since) = (open.now, open.tracker.present_gap(open.now).map(|gap| iso(gap.from)));
-    let newest = Newest::new(limit + 1, |key: (UnixTime, &str)| marker.is_none_or(|marker| key < marker));
+    let (month_ago, mut gaps) = (now.saturating_sub(MONTH_SECS), Vec::new());
+    if !only_open {
+        gaps = call.app.store().watch_gaps(month_ago).await.map_err(store_error)?;
+        gaps.extend(open.tracker.present_gap(now));
+    }
+    let not_watched_secs = Some(not_watched_secs(&gaps, month_ago, now)).filter(|secs| *secs > 0);
+    let newest = Newest::new(limit + 1, |key: (UnixTime, &str)| {
+        marker.is_none_or(|marker| key < marker) && member.as_ref().is_none_or(|it| it.as_str() == key.1)
+    });
     let all = read_failures(&call.app, open, member.as_ref(), only_open, newest).await?;
     let incidents: Vec<_> = all.iter().take(limit).map(|failure| failure.summary(now)).collect();
     let last = incidents.last().filter(|_| all.len() > limit);
     let next = last.map(|last| args.next_page_url(&call.base, INCIDENTS, &last.id));
-    Ok(Json(Incidents { incidents, next, not_watched_since }))
+    Ok(Json(Incidents { incidents, next, not_watched_since, not_watched_secs }))
 }
 
 /// Shows an incident: its steps, the downtime of each instance, and the evidence.
@@ -78,12 +89,17 @@ pub(super) async fn show(
     let member = member_name(key.1).map_err(|_| not_found())?;
     let open = call.app.store().open_outages().await.map_err(store_error)?;
     let (now, newest) = (open.now, Newest::new(1, |other: (UnixTime, &str)| other == key));
+    let is_watched = open.tracker.present_gap(now).is_none();
     let failure =
         read_failures(&call.app, open, Some(&member), false, newest).await?.pop().ok_or_else(not_found)?;
     let window = failure.window(now);
     let rows = audit_rows(&call.app, &member, &window).await?;
     let records = records(&call.app, &member, &window).await?;
-    Ok(Json(apelora_incidents::detail(&failure, &rows, records, now)))
+    let mut detail = apelora_incidents::detail(&failure, &rows, records, now);
+    if !is_watched && !failure.has_ended() {
+        detail.notes.push("The cluster is not watched now, so this is only the last known state.".to_owned());
+    }
+    Ok(Json(detail))
 }
 
 /// Gives `take` the outages that have ended at `since` or later, and the others that were `open` a moment ago.
@@ -111,7 +127,7 @@ pub(super) fn kept_since(app: &App, now: UnixTime) -> UnixTime {
     app.audit_retention().map_or(0, |age| now.saturating_sub(age.as_secs()))
 }
 
-/// Returns the `newest` failures of `member` or of all members.
+/// Returns the `newest` failures of `member`, or of all members and the cluster.
 async fn read_failures(
     app: &App,
     OpenOutages { now, tracker }: OpenOutages,
@@ -119,23 +135,43 @@ async fn read_failures(
     only_open: bool,
     mut newest: Newest<impl Fn((UnixTime, &str)) -> bool + Send>,
 ) -> Result<Vec<Failure>, ApiError> {
-    let (mut open, mut proofs) = (tracker.open, Vec::new());
+    // An outage of the cluster is made of those of all members.
+    let member = member.filter(|member| member.as_str() != CLUSTER);
+    let (lasting, mut open) = (tracker.cluster_outage(), tracker.open);
     open.retain(|outage| member.is_none_or(|member| outage.member == *member));
-    if only_open {
-        open.into_iter().for_each(|outage| newest.add(outage));
-    } else {
-        each_outage(app, open, member, 0, |outage| newest.add(outage)).await?;
-        let query = ProofQuery { member: member.cloned(), before: None, limit: u32::MAX };
-        let stored = app.store().proofs(&query).await.map_err(store_error)?.into_iter();
-        proofs.extend(stored.map(|it| PastProof {
-            member: it.member,
-            incarnation: it.incarnation,
-            at: unix_time(it.at),
-        }));
-        // Proofs outlive the audit rows that tell their story.
-        proofs.retain(|proof| proof.at >= kept_since(app, now));
+    let mut clusters = Vec::new();
+    if member.is_none() {
+        let first_open = open.iter().filter_map(|outage| Some(outage.server.as_ref()?.from)).min();
+        let since = if only_open { first_open.unwrap_or(now) } else { 0 };
+        clusters = app.store().cluster_outages(since).await.map_err(store_error)?;
+        clusters.extend(lasting);
+        clusters.dedup_by_key(|cluster| cluster.from);
     }
-    Ok(newest.finish(proofs))
+    if only_open {
+        clusters.retain(|cluster| cluster.until.is_none() || open.iter().any(|it| cluster.includes(it)));
+        let since = clusters.iter().filter_map(|cluster| cluster.until).min();
+        newest.set_clusters(clusters);
+        let (parts, others): (Vec<_>, Vec<_>) =
+            open.into_iter().partition(|it| since.is_some() && newest.is_part(it));
+        others.into_iter().for_each(|outage| newest.add(outage));
+        if let Some(since) = since {
+            let add_part = |outage| {
+                if newest.is_part(&outage) {
+                    newest.add(outage);
+                }
+            };
+            each_outage(app, parts, None, since, add_part).await?;
+        }
+        return Ok(newest.finish_open());
+    }
+    newest.set_clusters(clusters);
+    each_outage(app, open, member, 0, |outage| newest.add(outage)).await?;
+    let query = ProofQuery { member: member.cloned(), before: None, limit: u32::MAX };
+    let stored = app.store().proofs(&query).await.map_err(store_error)?.into_iter();
+    let proofs =
+        stored.map(|it| PastProof { member: it.member, incarnation: it.incarnation, at: unix_time(it.at) });
+    // Proofs outlive the audit rows that tell their story.
+    Ok(newest.finish(proofs.filter(|proof| proof.at >= kept_since(app, now)).collect()))
 }
 
 /// Reads the audit rows in `window` about the member, its nodes and the whole cluster, oldest first.
@@ -153,8 +189,8 @@ async fn audit_rows(
     let mut links = app.store().member_nodes().await.map_err(store_error)?;
     nodes.extend(links.remove(member).and_then(|links| links.node).map(|node| node.uuid));
     let by_node = nodes.into_iter().map(|uuid| AuditQuery { node_uuid: Some(uuid), ..in_window.clone() });
-    let by_action =
-        CLUSTER_ACTIONS.map(|action| AuditQuery { action: Some(action.to_owned()), ..in_window.clone() });
+    let actions = CLUSTER_ACTIONS.into_iter().chain((member.as_str() == CLUSTER).then_some(DELIVERED));
+    let by_action = actions.map(|action| AuditQuery { action: Some(action.to_owned()), ..in_window.clone() });
     for query in by_node.chain(by_action).collect::<Vec<_>>() {
         rows.extend(app.store().audit(&query).await.map_err(store_error)?);
     }

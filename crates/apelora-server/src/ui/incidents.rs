@@ -1,6 +1,7 @@
 //! The handlers of the pages about incidents and availability.
 
 use apelora_api::{Incident, Incidents, Status};
+use apelora_fencing::outage::CLUSTER;
 use apelora_pages::{IncidentFilter, incident_url};
 use axum::http::StatusCode;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -49,8 +50,11 @@ pub(super) async fn show(page: PageRequest) -> Result<Success, ApiError> {
         // The link of the first alarm is opened before its incident has begun.
         Err(error) if error.status() == StatusCode::NOT_FOUND && is_new => apelora_pages::message(
             &viewer,
-            &format!("No incident of {member} has begun yet."),
-            "It appears here within seconds, unless the server answers again.",
+            &format!(
+                "No incident of {} has begun yet.",
+                if member == CLUSTER { "the cluster" } else { member }
+            ),
+            "It appears here within half a minute, unless the silence ends before.",
         ),
         detail => apelora_pages::incident(&viewer, &detail?, status.as_ref()),
     }))

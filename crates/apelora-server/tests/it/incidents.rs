@@ -20,8 +20,13 @@ const WEB: &str = "<web>";
 async fn publish(worker: &FakeWorker, is_s2_away: bool, is_planned: bool, state: RunState) {
     let away =
         Liveness::Away { last_answer: LastAnswer::Heartbeat(Duration::from_secs(25)), is_silent: true };
-    let member =
-        |name: &str, liveness| MemberSample { name: name.into(), liveness, is_planned, uptime: None };
+    let member = |name: &str, liveness| MemberSample {
+        name: name.into(),
+        liveness,
+        is_planned,
+        uptime: None,
+        valve: None,
+    };
     let up = Liveness::Up(Duration::ZERO);
     let location = if matches!(state, RunState::Running(_)) { "s1" } else { "s2" };
     let sample = Sample {
@@ -208,5 +213,50 @@ async fn more_incidents_than_one_read_takes_are_each_listed_and_counted_once() {
         assert_eq!(all.len(), COUNT, "{engine}");
         assert_eq!(list(&format!("?limit=7&marker={}", all[49]["id"].as_str().unwrap())).await, all[50..57]);
         assert_eq!(lab.get("/apelora/v1/availability").await["instances"][0]["periods"][0]["outages"], COUNT);
+    }
+}
+
+#[tokio::test]
+async fn an_outage_of_the_cluster_is_one_incident_and_is_exported() {
+    let lab = Lab::sqlite().await;
+    let mut worker = FakeWorker::start(&lab.store).await;
+    publish(&worker, false, false, RUNS).await;
+    for _ in 0..2 {
+        worker = later(&lab, worker, 100).await;
+        worker.publish_with_sample(&report(&[]), &Sample::default()).await;
+    }
+    let lasting = lab.get(&format!("{INCIDENTS}?open=true")).await["incidents"][0].clone();
+    assert_eq!((&lasting["state"], &lasting["instances_down"]), (&json!("cluster_away"), &Value::Null));
+
+    let (liveness, uptime) = (Liveness::Up(Duration::ZERO), Some(Duration::from_secs(50)));
+    let booted =
+        |name: &str| MemberSample { name: name.into(), liveness, is_planned: false, uptime, valve: None };
+    for (state, lasting_count) in [(RunState::Interrupted(None), 2), (RUNS, 0)] {
+        let instances = vec![InstanceSample { id: InstanceId::new("=1+1", WEB), member: "s1".into(), state }];
+        let sample = Sample { members: vec![booted("s1"), booted("s2")], instances, is_evacuating: false };
+        worker.publish_with_sample(&report(&[("s1", "Online"), ("s2", "Online")]), &sample).await;
+        let list = lab.get(&format!("{INCIDENTS}?open=true")).await;
+        assert_eq!(list["incidents"].as_array().unwrap().len(), lasting_count, "{list}");
+    }
+    let list = lab.get(INCIDENTS).await;
+    let [incident] = &list["incidents"].as_array().unwrap()[..] else { panic!("{list}") };
+    assert_eq!((&incident["id"], &incident["members"]), (&lasting["id"], &json!(["s1", "s2"])));
+    assert_about(&list["not_watched_secs"], 200);
+    assert_eq!(lab.get(&format!("{INCIDENTS}?member=s1")).await["incidents"][0]["instances_down"], 1);
+    let page = format!("/ui/incidents/{}", incident["id"].as_str().unwrap());
+    assert_redirect(&client::send(lab.address, "GET", "/ui/incidents/cluster", &[], None).await, &page);
+    assert_contains(&open(&lab, &page).await, &["s1 and s2 booted in that time.", "It came back with s1."]);
+    assert_contains(&open(&lab, "/ui/incidents").await, &["now wait", "was not watching for 3 min"]);
+    assert_contains(&open(&lab, "/ui/audit").await, &["It booted while nobody was watching."]);
+
+    assert_contains(&open(&lab, "/ui/availability?days=90").await, &["format=csv&amp;days=90"]);
+    let export =
+        async |query: &str| lab.call("GET", &format!("/apelora/v1/availability?{query}"), None).await;
+    let csv = export("format=csv&days=90").await.expect(200).body;
+    let [header, web, _, _] = csv.lines().collect::<Vec<_>>()[..] else { panic!("{csv}") };
+    assert!(header.starts_with("kind,project,name,days,outages,"), "{csv}");
+    assert!(web.starts_with("instance,\"'=1+1\",<web>,90,1,2"), "{csv}");
+    for query in ["format=xml", "format=csv&days=7"] {
+        export(query).await.expect(400);
     }
 }

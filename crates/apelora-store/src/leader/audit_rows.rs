@@ -132,8 +132,13 @@ pub(super) fn refusal_details(refusal: &AuditedRefusal) -> AuditDetails {
         .collect();
     let sentence = refusal.reasons.first().map_or("", |reason| reason.sentence());
     AuditDetails {
-        summary: format!("{} is not switched off. {sentence}", refusal.member),
-        evidence: json!({ "reasons": reasons, "guards": guards_json(&refusal.guard_values), "sent": false }),
+        summary: refusal.with_bar(format!("{} is not switched off. {sentence}", refusal.member)),
+        evidence: json!({
+            "reasons": reasons,
+            "bar_reason": refusal.bar.map(ReasonCode::as_str),
+            "guards": guards_json(&refusal.guard_values),
+            "sent": false,
+        }),
         ..AuditDetails::default()
     }
 }

@@ -2,8 +2,8 @@
 
 use apelora_fencing::ids::MemberName;
 use apelora_fencing::outage::{
-    self, Cause, DOWNTIME_ENDED, Gap, INCIDENT_ENDED, Outage, OutageEvent, OutageTracker, RETURN_SLACK_SECS,
-    Sample, UnixTime, WATCH_RESUMED,
+    self, CLUSTER_OUTAGE_BEGAN, CLUSTER_OUTAGE_ENDED, Cause, ClusterOutage, DOWNTIME_ENDED, Gap,
+    INCIDENT_ENDED, Outage, OutageEvent, OutageTracker, RETURN_SLACK_SECS, Sample, UnixTime, WATCH_RESUMED,
 };
 use apelora_fencing::time::format_downtime;
 use apelora_fencing::write::AuditAction;
@@ -70,6 +70,11 @@ impl Store {
     /// Reads the times without a watching leader that have ended at `since` or later.
     pub fn watch_gaps(&self, since: UnixTime) -> BoxFuture<'_, Result<Vec<Gap>, StoreError>> {
         Box::pin(self.evidence_since(WATCH_RESUMED, None, since))
+    }
+
+    /// Reads the outages of the cluster that have ended at `since` or later.
+    pub fn cluster_outages(&self, since: UnixTime) -> BoxFuture<'_, Result<Vec<ClusterOutage>, StoreError>> {
+        Box::pin(self.evidence_since(CLUSTER_OUTAGE_ENDED, None, since))
     }
 
     async fn evidence_since<T: DeserializeOwned + Send>(
@@ -146,7 +151,7 @@ pub(super) async fn advance(
         {
             continue;
         }
-        let (action, member, details) = describe(&event);
+        let (action, member, details) = describe(&event, sampled_at.as_secs());
         let name = member.cloned().unwrap_or_else(|| MemberName::from(""));
         let mut row = identity.row_for_action(ids.next(), now.utc_seconds(), action, &name, details);
         row.member = member.map(ToString::to_string);
@@ -177,7 +182,7 @@ async fn is_return_audited(conn: &mut Conn, outage: &Outage) -> Result<bool, DbE
 }
 
 /// Returns the action, the member and the details of an event's audit row.
-fn describe(event: &OutageEvent) -> (&'static str, Option<&MemberName>, AuditDetails) {
+fn describe(event: &OutageEvent, now: UnixTime) -> (&'static str, Option<&MemberName>, AuditDetails) {
     let times = |outage: &Outage| {
         let server = outage.server.as_ref();
         json!({
@@ -191,6 +196,10 @@ fn describe(event: &OutageEvent) -> (&'static str, Option<&MemberName>, AuditDet
             let time = format_downtime(gap.until - gap.from);
             (WATCH_RESUMED, None, format!("The cluster is watched again, after {time}."), json!(gap))
         }
+        OutageEvent::Cluster(outage) => {
+            let action = if outage.until.is_some() { CLUSTER_OUTAGE_ENDED } else { CLUSTER_OUTAGE_BEGAN };
+            (action, None, outage.sentence(now), json!(outage))
+        }
         OutageEvent::Silent(outage) => {
             let during = if outage.is_incident() { "" } else { " during planned work" };
             let summary = format!("{} has stopped answering the cluster{during}.", outage.member);
@@ -202,23 +211,18 @@ fn describe(event: &OutageEvent) -> (&'static str, Option<&MemberName>, AuditDet
         }
         OutageEvent::Ended(outage) => {
             let action = if outage.is_incident() { INCIDENT_ENDED } else { DOWNTIME_ENDED };
-            (action, Some(&outage.member), end_summary(outage), json!(outage))
+            (action, Some(&outage.member), end_summary(outage, now), json!(outage))
         }
     };
     (action, member, AuditDetails { summary, evidence, ..AuditDetails::default() })
 }
 
-fn end_summary(outage: &Outage) -> String {
-    let Outage { member, server, cause, instances, .. } = outage;
+fn end_summary(outage: &Outage, now: UnixTime) -> String {
+    let Outage { member, server, cause, .. } = outage;
     let during = if matches!(cause, Cause::Planned(_)) { " in planned work" } else { "" };
-    let longest = format_downtime(outage.longest_instance_downtime(0).unwrap_or_default());
-    let down = match instances.len() {
-        0 => "No instance was down".to_owned(),
-        1 => format!("1 instance was down for at most {longest}"),
-        count => format!("{count} instances were down for at most {longest}"),
-    };
-    let Some(server) = server else { return format!("{member} kept running. {down}{during}.") };
-    let away = format_downtime(server.until.unwrap_or_default().saturating_sub(server.from));
-    let removed = if server.is_removed { ", until it was removed from the cluster" } else { "" };
-    format!("{member} was away for {away}{during}{removed}. {down}.")
+    let down = outage.instance_sentences().unwrap_or_else(|| "No instance went down with it.".to_owned());
+    match server {
+        Some(server) => format!("{} {down}", server.sentences(member.as_str(), during, now)),
+        None => format!("On {member}{during}: {down}"),
+    }
 }

@@ -6,7 +6,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use apelora_fencing::outage::DELIVERED;
+use apelora_fencing::outage::{CLUSTER, DELIVERED};
 use apelora_maintenance::Authority;
 use futures_util::future::BoxFuture;
 use sea_query::{Cond, Expr, ExprTrait, Func, Order, Query, SelectStatement, SimpleExpr};
@@ -93,7 +93,7 @@ impl Delivery {
     fn audit_rows(&self, at: PrimitiveDateTime) -> Vec<NewAuditRow> {
         let Self { id, target, title, incidents } = self;
         let row = |(member, incident): &(String, String)| NewAuditRow {
-            member: Some(member.clone()),
+            member: (member != CLUSTER).then(|| member.clone()),
             summary: format!("The target {target} has accepted the message \"{title}\"."),
             evidence: json!({ "incident": incident, "target": target, "title": title }).to_string(),
             ..NewAuditRow::new(

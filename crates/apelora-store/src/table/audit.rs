@@ -43,6 +43,8 @@ pub const AUDIT_ACTIONS: &[&str] = &[
     "cluster.member.shutdown_began",
     "cluster.member.shutdown_ended",
     "cluster.member.silent",
+    "cluster.outage.began",
+    "cluster.outage.ended",
     "cluster.watch.resumed",
     "configuration.changed",
     "database.restored",

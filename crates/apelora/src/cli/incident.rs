@@ -22,7 +22,7 @@ pub(crate) enum IncidentCommand {
     },
     /// Show a failure: its steps, who was told, and how long each instance was down.
     Show {
-        /// The incident's id, or a member's name for its latest incident
+        /// The incident's id, or a member's name or `cluster` for its latest incident
         incident: String,
         #[command(flatten)]
         config: ConfigArgs<ClientSettings>,
@@ -50,7 +50,21 @@ pub(crate) struct AvailabilityArgs {
     #[arg(long, default_value = "30", value_parser = days_parser())]
     pub(crate) days: u16,
     #[command(flatten)]
-    pub(crate) client: ClientArgs,
+    pub(crate) config: ConfigArgs<ClientSettings>,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = AvailabilityFormat::Text)]
+    pub(crate) format: AvailabilityFormat,
+}
+
+/// How the availability is printed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum AvailabilityFormat {
+    /// For people.
+    Text,
+    /// For programs: one JSON document.
+    Json,
+    /// For a spreadsheet: one row for each instance and server.
+    Csv,
 }
 
 fn days_parser() -> impl TypedValueParser<Value = u16> {

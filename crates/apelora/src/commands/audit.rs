@@ -141,7 +141,7 @@ fn saturating_u32(count: usize) -> u32 {
 }
 
 /// Escapes untrusted text if standard output is a terminal. Otherwise returns it unchanged.
-fn escape_for_terminal(text: &str) -> String {
+pub(super) fn escape_for_terminal(text: &str) -> String {
     if terminal_width().is_none() {
         return text.to_owned();
     }

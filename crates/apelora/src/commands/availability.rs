@@ -3,17 +3,25 @@
 use apelora_client::api::{Availability, Downtimes};
 use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::time::format_downtime;
+use apelora_incidents::availability_sentences;
 
 use super::api_client;
-use crate::cli::AvailabilityArgs;
+use super::audit::escape_for_terminal;
+use crate::cli::{AvailabilityArgs, AvailabilityFormat, ClientArgs, OutputArgs};
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
-use crate::output::{print, terminal_width};
+use crate::output::{Format, print, print_raw, terminal_width};
 use crate::printable::short_time;
 use crate::table::{Fit, Table, hanging_indent};
 
 pub(super) fn run(args: AvailabilityArgs, environment: EnvVars) -> Result<(), CommandError> {
-    let (client, format) = api_client::create(args.client, environment)?;
+    let output = OutputArgs {
+        format: if args.format == AvailabilityFormat::Json { Format::Json } else { Format::Text },
+    };
+    let (client, format) = api_client::create(ClientArgs { config: args.config, output }, environment)?;
+    if args.format == AvailabilityFormat::Csv {
+        return print_raw(&escape_for_terminal(&api_client::block_on(client.availability_csv(args.days))?));
+    }
     let availability = api_client::block_on(client.availability())?;
     print(format, &render(&availability, args.days, terminal_width()), &availability)
 }
@@ -24,15 +32,18 @@ fn render(all: &Availability, days: u16, max_width: Option<usize>) -> String {
     else {
         return "No downtime is known: no worker has recorded any time yet.".to_owned();
     };
-    let mut text =
-        format!("Of the last {days} days, Apelora watched {}", format_downtime(period.watched_secs));
+    let mut text = format!(
+        "{} Of the last {days} days, Apelora watched {}",
+        availability_sentences(all, period),
+        format_downtime(period.watched_secs)
+    );
     if period.not_watched_secs > 0 {
         text += &format!(", and was not watching for {}", format_downtime(period.not_watched_secs));
     }
     if period.unknown_secs > 0 {
         text += &format!(". Nothing is known about the time before {} UTC", short_time(since));
     }
-    text += ". Each downtime is an upper limit.";
+    text += ". Each known downtime is an upper limit, but the count ends when an instance is left stopped.";
     let tables = [("Instance", &all.instances), ("Server", &all.servers)]
         .into_iter()
         .filter(|(_, rows)| !rows.is_empty());
@@ -51,5 +62,6 @@ fn table(kind: &str, all: &[Downtimes], days: u16, max_width: Option<usize>) -> 
         .optional("Unplanned", Fit::Full, |(_, downtime)| time(downtime.unplanned_secs))
         .optional("Planned", Fit::Full, |(_, downtime)| time(downtime.planned_secs))
         .column("Times down", Fit::Full, |(_, downtime)| downtime.outages)
+        .if_any("Now", Fit::Full, |(one, _)| one.still_label())
         .render(max_width)
 }

@@ -2,9 +2,10 @@
 
 use apelora_client::api::{Incident, IncidentDetail, Incidents};
 use apelora_client::{Client, ClientError};
+use apelora_fencing::outage::CLUSTER;
 use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::time::format_downtime;
-use apelora_incidents::{format_offset, limit_word, markdown, parse_id};
+use apelora_incidents::{downtime_text, format_offset, limit_word, markdown, parse_id};
 
 use super::api_client::{self, block_on};
 use crate::cli::{ClientArgs, IncidentCommand, IncidentFormat, OutputArgs};
@@ -22,7 +23,7 @@ pub(super) fn run(command: IncidentCommand, environment: EnvVars) -> Result<(), 
         IncidentCommand::List { member, limit, client } => {
             let (client, format) = api_client::create(client, environment)?;
             let all = block_on(list(&client, member.as_deref(), limit.unwrap_or(u32::MAX)))?;
-            if let Some(name) = member.as_deref().filter(|_| all.incidents.is_empty())
+            if let Some(name) = member.as_deref().filter(|name| all.incidents.is_empty() && *name != CLUSTER)
                 && block_on(client.members()).is_ok_and(|list| list.members.iter().all(|it| it.name != name))
             {
                 print_message(&printable(&format!(
@@ -34,11 +35,17 @@ pub(super) fn run(command: IncidentCommand, environment: EnvVars) -> Result<(), 
                 Some(member) => format!("No incident of {} is recorded.", printable(member)),
                 None => "No incident is recorded.".to_owned(),
             };
-            let text = match all.not_watched_since.as_deref().map(short_time) {
-                Some(since) => format!(
+            let text = match (
+                all.not_watched_since.as_deref().map(short_time),
+                all.not_watched_secs.map(format_downtime),
+            ) {
+                (Some(since), _) => format!(
                     "{text}\n\nThe cluster has not been watched since {since} UTC, so an incident may be missing."
                 ),
-                None => text,
+                (None, Some(time)) => format!(
+                    "{text}\n\nApelora was not watching for {time} of the last 30 days, so an incident may be missing."
+                ),
+                (None, None) => text,
             };
             print(format, &text, &all)
         }
@@ -110,9 +117,7 @@ fn render(detail: &IncidentDetail, max_width: Option<usize>) -> String {
     if !instances.is_empty() {
         let table = Table::new(instances)
             .column("Instance", Fit::Full, |instance| InstanceId::label(&instance.project, &instance.name))
-            .optional(&format!("Down {}", limit_word(incident)), Fit::Full, |it| {
-                it.downtime_secs.map(format_downtime)
-            })
+            .optional(&format!("Down {}", limit_word(incident)), Fit::Full, downtime_text)
             .optional("Went to", Fit::Full, |instance| instance.moved_to.as_ref())
             .column("Outcome", Fit::Wrap, |instance| &instance.sentence);
         parts.push(table.render(max_width));

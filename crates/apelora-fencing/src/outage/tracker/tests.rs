@@ -1,5 +1,7 @@
 use super::*;
 
+mod hindsight;
+
 const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
@@ -21,8 +23,13 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Self {
-        let member =
-            |name: &str| MemberSample { name: name.into(), liveness: UP, is_planned: false, uptime: None };
+        let member = |name: &str| MemberSample {
+            name: name.into(),
+            liveness: UP,
+            is_planned: false,
+            uptime: None,
+            valve: None,
+        };
         let web = InstanceSample { id: InstanceId::new("default", "web"), member: "s1".into(), state: RUNS };
         let sample =
             Sample { members: vec![member("s1"), member("s2")], instances: vec![web], is_evacuating: false };
@@ -234,4 +241,17 @@ fn a_lock_at_the_first_alarm_does_not_make_a_failure_planned() {
     cluster.at(1_105, silent(25), RunState::Unseen);
     let [outage] = &*cluster.tracker.open else { panic!("{:?}", cluster.tracker) };
     assert_eq!((outage.cause, outage.noticed_at), (Cause::Unplanned, 1_100));
+}
+
+#[test]
+fn a_start_ends_the_downtime_at_once_unless_it_fails() {
+    let mut cluster = Cluster::new();
+    cluster.at(1_100, silent(20), RunState::Unseen);
+    cluster.at(1_150, UP, RunState::Starting(secs(1)));
+    assert_eq!(cluster.tracker.open[0].instances[0].until(), Some(1_149));
+    cluster.at(1_155, UP, RunState::Interrupted(None));
+    assert_eq!(web(&cluster.tracker.open[0]), (1_080, None));
+    cluster.at(1_160, UP, RunState::Starting(secs(0)));
+    cluster.at(1_170, UP, RunState::Running(secs(10)));
+    assert_eq!(cluster.ended()[0].instances[0].until(), Some(1_160));
 }

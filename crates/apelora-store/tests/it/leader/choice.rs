@@ -137,6 +137,7 @@ impl StorePair {
                 Write::Observed(observations.collect())
             }
             6 => Write::Refused(vec![AuditedRefusal {
+                bar: None,
                 member: self.member().into(),
                 reasons: [ReasonCode::NotMinority, ReasonCode::PowerLocked].into(),
                 guard_values: GuardValues::default(),

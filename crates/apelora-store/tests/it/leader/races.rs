@@ -24,6 +24,7 @@ use crate::lab::{Lab, authority, make_node, on_every_engine, stamp};
 /// Returns a write that creates an audit row.
 fn audited_write() -> Write {
     let refusal = AuditedRefusal {
+        bar: None,
         member: "a".into(),
         reasons: [ReasonCode::NotMinority].into(),
         guard_values: GuardValues::default(),

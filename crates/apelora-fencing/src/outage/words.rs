@@ -1,0 +1,67 @@
+//! The sentences that audit rows and incidents share.
+
+use apelora_text::pluralize;
+
+use super::{ClusterOutage, InstanceDowntime, InstanceEnd, Outage, ServerDowntime, UnixTime};
+use crate::time::format_downtime;
+
+impl Outage {
+    /// Says what became of its instances; `None` if it has none. Only those that ran again get a limit.
+    pub fn instance_sentences(&self) -> Option<String> {
+        let (mut down, mut stopped, mut deleted, mut times) = (0, 0, 0, Vec::new());
+        for InstanceDowntime { from, end, .. } in &self.instances {
+            match end {
+                None => down += 1,
+                Some((_, InstanceEnd::Stopped)) => stopped += 1,
+                Some((_, InstanceEnd::Deleted)) => deleted += 1,
+                Some((until, InstanceEnd::Runs(_))) => times.push(until.saturating_sub(*from)),
+            }
+        }
+        let limit =
+            format!("down for at most {}", format_downtime(times.iter().copied().max().unwrap_or_default()));
+        let groups = [
+            (down, ("is", "are"), "still down"),
+            (times.len(), ("was", "were"), limit.as_str()),
+            (stopped, ("was", "were"), "left stopped"),
+            (deleted, ("was", "were"), "deleted"),
+        ];
+        let sentences =
+            groups.into_iter().filter(|(count, ..)| *count > 0).map(|(count, (one, many), what)| {
+                format!("{} {} {what}.", pluralize(count, "instance"), if count == 1 { one } else { many })
+            });
+        (!self.instances.is_empty()).then(|| sentences.collect::<Vec<_>>().join(" "))
+    }
+}
+
+impl ServerDowntime {
+    /// Says for how long `member` was away, and what it has told about that. `during` ends the first clause.
+    pub fn sentences(&self, member: &str, during: &str, now: UnixTime) -> String {
+        let away = format_downtime(self.until.unwrap_or(now).saturating_sub(self.from));
+        let absence = match self {
+            Self { until: None, .. } => format!("{member} has been away for {away}{during}."),
+            Self { is_removed: true, .. } => {
+                format!("{member} was away for {away}{during}, until it was removed from the cluster.")
+            }
+            Self { is_found_later: true, .. } => format!("{member} was away for at most {away}{during}."),
+            _ => format!("{member} was away for {away}{during}."),
+        };
+        let boot = self.booted_at.map(|_| " It booted while nobody was watching.");
+        let closed = self.valve.map(|valve| format_downtime(valve.until.saturating_sub(valve.from)));
+        let valve = closed.map(|time| format!(" Its valve was closed for at most {time}."));
+        format!("{absence}{}{}", boot.unwrap_or_default(), valve.unwrap_or_default())
+    }
+}
+
+impl ClusterOutage {
+    /// Says how long it lasted, or has lasted at `now`.
+    pub fn sentence(&self, now: UnixTime) -> String {
+        let time = format_downtime(self.until.unwrap_or(now).saturating_sub(self.from));
+        match (self.until, self.is_observed) {
+            (None, _) => format!("Apelora has had no answer from the cluster for {time}."),
+            (Some(_), true) => format!("Apelora had no answer from the cluster for {time}."),
+            (Some(_), false) => {
+                format!("Several servers went down while nobody watched the cluster for {time}.")
+            }
+        }
+    }
+}
