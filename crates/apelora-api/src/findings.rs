@@ -1,6 +1,7 @@
 //! The table of the verdict's findings. The one in `docs/status.md` is generated from it.
 
 use apelora_fencing::ReasonCode;
+use apelora_fencing::foreign_text::shell_quote;
 use apelora_fencing::reason::ReasonKind;
 use strum::{EnumString, IntoStaticStr, VariantArray};
 
@@ -19,7 +20,7 @@ pub struct FindingKind {
     pub runbook: Option<(&'static str, &'static str)>,
     /// What is the matter, without names.
     pub cause: &'static str,
-    /// What to do if it needs a person. Empty if it never does.
+    /// What to do if it needs a person. Empty if it never does. `MEMBER` and `INSTANCE` stand for names.
     pub remedy: &'static str,
 }
 
@@ -77,10 +78,10 @@ macro_rules! findings {
 
 findings! {
     MayRunTwice, Down, Never, TWO_COPIES, "A server may still run instances that were moved away.",
-        "Reboot it or switch it off now. If no copy runs there: `apelora member dismiss`.";
+        "Switch that server off now, or reboot it. If you are sure that no copy runs there: `apelora member dismiss MEMBER`.";
     Silent, Down, Never, FIRST_LOOK, "A server does not answer.", LOOK;
     NotProvenOff, Down, Never, NO_PROOF, "A server has been silent for too long without a proof.",
-        "Follow `apelora fence explain`, and look at the server.";
+        "`apelora fence explain MEMBER` says what stands in the way.";
     BeingSwitchedOff, Down, Never, FIRST_LOOK, "A server's power-off or bar is under way.", LOOK;
     RestartingElsewhere, Down, Never, RESTARTS_WAIT, "A server's recovery is under way.", LOOK;
     Unknown, Down, Never, FIRST_LOOK, "A server does not run, and its state is not known.", LOOK;
@@ -91,20 +92,25 @@ findings! {
         "A server has failed three times in 15 minutes under this leader; `down` while it is away.",
         "Look at its network and its power.";
     PlannedWork, AtRisk | Down, Never, None,
-        "A server is locked or evacuated; `down` if an evacuated one has instances down.", "";
-    LockedAndSilent, Down, Never, LOCK, "Instances have waited ten minutes for a locked server.", ASK;
+        "A server is evacuated, or locked for work or a repair; `down` if an evacuated one has instances down.", "";
+    LockedAndSilent, Down, Never, LOCK,
+        "Instances wait for a server that was locked after it had failed, or for ten minutes for any locked server.",
+        "Ask who works there. If nobody does: `apelora member work stop MEMBER --switch-off`. Another person's lock \
+         also needs `--note TEXT`.";
     EvacuatedAndSilent, AtRisk, Never, FIRST_LOOK, "An evacuated server without a lock does not answer.",
         "Look at it unless that is planned.";
-    WorkOverdue, AtRisk, Never, LOCK, "A server's power lock is past its planned end.", ASK;
+    WorkOverdue, AtRisk, Never, LOCK, "A server's power lock is past its planned end.",
+        "Ask who works there. `apelora member work stop MEMBER` ends the lock, and `apelora member work start MEMBER \
+         --reason TEXT --until TIME` extends it, if its holder runs them. Others end it with `--note TEXT`.";
     LockOverdue, AtRisk, Never, OLD_HOLDS, "In a site without a cluster, a power lock is past its planned end.",
         "Ask whether the work has ended.";
     InstancesStarting, AtRisk, Never, None, "Instances on a running server are in `Error`, or have not started yet.", "";
     InstancesDown, Down, Never, INSTANCE, "Instances on a running server need a person.",
-        "Mend the cause that `incus info --show-log` gives, and start them.";
+        "If a start fails, `incus info --show-log INSTANCE` gives the cause.";
     InstancesRestarting, Down, Never, None, "Restarts go on although the server is back.", "";
     NoLeader, Down, AtStart, NO_LEADER, "No worker leads.", "See `systemctl status apelora-worker`.";
     ClusterUnreadable, Down, Within(60), NO_ANSWER, "The cluster does not answer.",
-        "If that lasts, look at the servers, their network and APELORA_INCUS_URL.";
+        "Look at the servers' power and network, and run `incus cluster list` on one of them.";
     LeaderChanges, AtRisk | Down, AtStart, None, "Another worker is taking over.", "";
     CannotTell, Unknown, Never, CANNOT_TELL, "The database has no majority, or the leader's report is unreadable.",
         "Ask a server on another host, or connect this one to the others again.";
@@ -141,19 +147,19 @@ findings! {
          or repair. Otherwise, replicate it with `apelora setup`, or move it to a host outside the cluster. Only if it \
          runs elsewhere, or another tool fails it over, set APELORA_DATABASE_RUNS_ON=none.";
     SuccessorLacksCluster, AtRisk, Within(60), AT_RISK, "A worker that could lead next cannot use the cluster.",
-        "Look at its log, its APELORA_INCUS_URL and its certificates.";
+        "Look at that worker's log, its APELORA_INCUS_URL and its certificates.";
     SuccessorLacksBmc, AtRisk, AtStart, JOIN_FILE, "A worker that could lead next cannot use a BMC.", ALIGN;
     SuccessorLacksAgents, AtRisk, Within(60), NETWORK_LEASE, "Too few lease agents answer a worker that could lead next.",
-        "See that it can read the roster, and reaches their UDP port.";
+        "See that the worker can read the roster, and reaches the agents' UDP port.";
     BmcMapsDiffer, AtRisk, Never, JOIN_FILE,
         "Workers that joined by a file have different maps, or one lacks a password.", ALIGN;
-    ValveClosed, Down, OnRenewal, NETWORK_LEASE, "A server has no network lease, so it sends nothing.", RECONNECT;
-    IncusWaits, Down, OnRenewal, NETWORK_LEASE, "A server's Incus waits for the network lease.", RECONNECT;
+    ValveClosed, Down, OnRenewal, VALVE, "A server has no network lease, so it sends nothing.", RECONNECT;
+    IncusWaits, Down, OnRenewal, VALVE, "A server's Incus waits for the network lease.", RECONNECT;
     Barred, AtRisk | Down, Never, NETWORK_LEASE,
         "A server is barred; `down` while it is listed as Online, or instances wait for its lock. The sentence says when it reboots.",
         "End the lock or the dry run, or run `reboot -f -n` there.";
     OutlivedBar, AtRisk, Never, NETWORK_LEASE, "A barred server still sends.", "Move its instances away, and reboot it.";
-    Arming, AtRisk, AtStart, None, "A server without a BMC is about to arm.", "";
+    Arming, AtRisk, AtStart, None, "A server without a BMC is about to arm. After a failure, that takes a minute.", "";
     NotArmed, AtRisk, Within(60), NETWORK_LEASE, "A server without a BMC is not armed.",
         "`apelora network-lease show` says why.";
     BypassesValve, AtRisk, Never, NETWORK_LEASE, "Only a power-off would restart an instance, and no BMC works.",
@@ -170,7 +176,7 @@ findings! {
     RosterUnusable, AtRisk, Within(60), NETWORK_LEASE, "The leader cannot read the roster.", "Mend the file on its host.";
     RosterOutdated, AtRisk, Within(300), NETWORK_LEASE, "A server has joined, left or lost its state.",
         "Run `apelora network-lease enable` again.";
-    NotJoined, AtRisk, Within(60), ADD_SERVER, "A server has not joined Apelora.", "Run `apelora host add`.";
+    NotJoined, AtRisk, Within(60), ADD_SERVER, "A server has not joined Apelora.", "Run `apelora host add MEMBER`.";
     HostBehind, AtRisk, Within(60), HOSTS, "A host does not use the newest shared configuration.",
         "See `journalctl -u apelora-agent` there.";
     HostEdited, AtRisk, Within(60), HOSTS, "Shared files were edited on a host.",
@@ -180,7 +186,7 @@ findings! {
     ConfigurationUnavailable, AtRisk, Within(60), HOSTS, "No living host has the newest shared configuration.",
         "Bring back a host that has it, or repeat the changes that the audit trail lists.";
     NoShutdownLock, AtRisk | Protected, Never, ADD_SERVER, "A clean reboot would be switched off.",
-        "Let the server join with `apelora host add`, and keep apelora-shutdown.service active.";
+        "Let the server join with `apelora host add MEMBER`, and keep apelora-shutdown.service active.";
     TargetFailing, AtRisk, Never, DELIVERY, "Messages do not arrive.", "`apelora notify list` says why.";
     BackupFailing, AtRisk, Never, BACKUPS, "The daily backup fails on a host.", "Run it there to see the cause.";
     CertificateEnds, AtRisk | Protected, Never, EXPIRY, "A certificate ends within a month.", "Renew it.";
@@ -206,8 +212,7 @@ findings! {
     HoldsOverdue, Protected, Never, None, "In a site without a cluster, holds are past their planned end.", "";
 }
 
-const LOOK: &str = "`apelora member show` says what Apelora waits for.";
-const ASK: &str = "Ask who works there. `apelora member work stop` ends the lock.";
+const LOOK: &str = "`apelora member show MEMBER` says what Apelora waits for.";
 const ALIGN: &str = "Run `apelora setup` on the host with the right map, copy its /etc/apelora/join.json to the other \
                      host, and join with it there.";
 const RECONNECT: &str = "Start the other members' agents, and let them reach each other at their UDP port. If that \
@@ -226,6 +231,7 @@ const INSTANCE: Link =
     Some(("Runbook: instance down", "runbooks/night#an-instance-is-down-on-a-running-server"));
 const NO_LEADER: Link = Some(("Runbook: no worker leads", "runbooks/night#no-worker-leads"));
 const NO_ANSWER: Link = Some(("Runbook: no answer", "runbooks/night#the-cluster-does-not-answer"));
+const VALVE: Link = Some(("Runbook: a closed valve", "runbooks/night#a-valve-is-closed"));
 const WRONG_BMC: Link = Some(("Runbook: the wrong BMC", "runbooks/night#a-bmc-belongs-to-another-server"));
 const LOCK: Link = Some(("Runbook: somebody else's lock", "runbooks/planned-work#somebody-elses-lock"));
 const AT_RISK: Link = Some(("Runbook: not protected", "runbooks/night#a-running-server-is-not-protected"));
@@ -250,6 +256,11 @@ const SERVICES: Link = Some(("Guide: OVN and LINSTOR", "recovery#ovn-and-linstor
 const RESTARTS_WAIT: Link = Some(("When restarts wait", "recovery#when-restarts-wait"));
 
 impl FindingKind {
+    /// The remedy, with the name of `member` in its commands.
+    pub fn remedy_for(&self, member: &str) -> String {
+        self.remedy.replace("MEMBER", &shell_quote(member))
+    }
+
     /// Looks a code up. Returns `None` for one from a newer version.
     pub fn of(code: &str) -> Option<Self> {
         code.parse().map(FindingCode::kind).or_else(|_| code.parse().map(Self::refusal)).ok()

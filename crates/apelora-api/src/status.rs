@@ -57,7 +57,7 @@ pub struct Status {
     pub level: OpenEnum<Level>,
     /// Whether some finding lasts until a person acts. That is urgent if the finding's level is `down`.
     pub needs_person: bool,
-    /// The verdict in one to four sentences.
+    /// The verdict in a few sentences.
     pub headline: String,
     /// The verdict for a first glance.
     #[serde(default)]
@@ -86,6 +86,9 @@ pub struct Status {
 pub struct Brief {
     /// One or two short sentences.
     pub title: String,
+    /// The sentences of a long `headline` that the title lacks. Absent if the headline has three at most.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub details: Option<String>,
     /// A sentence that counts the running instances that a failure of their server would restart. Absent if all would, and
     /// while a server has failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -128,6 +131,14 @@ impl Status {
         if self.brief.title.is_empty() { &self.headline } else { &self.brief.title }
     }
 
+    /// The paragraphs with which a text for people begins: a short headline, or the title and its details.
+    pub fn opening(&self) -> Vec<&str> {
+        match &self.brief.details {
+            Some(details) => vec![self.title(), details],
+            None => vec![&self.headline],
+        }
+    }
+
     /// The level. One from a newer version counts as [`Level::Unknown`].
     pub fn level(&self) -> Level {
         self.level.known().unwrap_or(Level::Unknown)
@@ -161,7 +172,7 @@ pub struct ServerStatus {
     pub protected_by: Vec<OpenEnum<ProofKind>>,
     /// Why it is not protected, in a few words. The findings that name the member say more.
     pub cause: Option<String>,
-    /// Whether it is locked, evacuated or rebooting on purpose.
+    /// Whether it is locked, evacuated or rebooting on purpose. False if it was locked after it had failed.
     pub planned_work: bool,
     /// How many instances are on it now. Each instance counts for one member.
     pub instances: usize,
@@ -188,6 +199,10 @@ pub struct ServerStatus {
     /// The instances that recoveries took from it and that have not returned, although it runs. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub away: Vec<String>,
+    /// Those of `away` that `member move-back` leaves, because it would have to stop an instance that is ephemeral or
+    /// protected from starts. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stays_away: Vec<String>,
 }
 
 impl ServerStatus {

@@ -123,6 +123,9 @@ impl BarFacts {
 pub struct NetworkLeaseStatus {
     /// What its agent reports; `None` if that does not answer.
     pub valve: Option<OpenEnum<Valve>>,
+    /// What its agent last reported to this leader, if it no longer answers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_valve: Option<OpenEnum<Valve>>,
     /// Whether it has no valve, and will get none as things are. Only then may its cables be pulled.
     pub is_released: bool,
     /// Why a failure now would not be proven by its lease; `None` if it is armed.
@@ -219,7 +222,7 @@ impl Unarmed {
             Self::Hindered => "a condition on its host does not hold",
             Self::TooFewPeers => "too few other members answer its agent",
             Self::RosterOutdated => "the roster names a server that was removed or reinstalled",
-            Self::Arming => "it is about to arm",
+            Self::Arming => "it is about to arm, which takes a minute after too few members have answered",
         }
     }
 

@@ -177,6 +177,9 @@ pub struct MemberStatus {
     /// The instances that have not returned to it after a recovery; `None` unless it runs, and there are some.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub away: Option<AwayInstances>,
+    /// The names of the instances that its evacuation has stopped and left on it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stopped_by_evacuation: Vec<String>,
 }
 
 /// The instances that recoveries took from a member that is back.
@@ -184,6 +187,9 @@ pub struct MemberStatus {
 pub struct AwayInstances {
     /// Their names for people.
     pub names: Vec<String>,
+    /// Those that `member move-back` leaves where they are, because a stop would be final.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub staying: Vec<String>,
     /// Whether the member has returned within the last week.
     pub is_recent: bool,
 }

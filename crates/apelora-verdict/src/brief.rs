@@ -11,6 +11,8 @@ use crate::text::Names;
 
 /// More servers than this are counted, and not named.
 const NAMED_MAX: usize = 2;
+/// A headline with more sentences than this is too long for the first line of a text.
+const OPENING_MAX: usize = 3;
 
 /// Composes the brief form of `status`, whose findings and servers are complete.
 pub(crate) fn compose(
@@ -44,11 +46,18 @@ pub(crate) fn compose(
     };
     Brief {
         title: sentences.into_iter().flatten().collect::<Vec<_>>().join(" "),
+        details: None,
         outlook: outlook.filter(|_| failed.is_empty() && status.level() != Level::Unknown),
         restarting: outcome.restarting.0,
         restarted: outcome.restarted.0,
         left_stopped: outcome.left_stopped.0,
     }
+}
+
+/// Returns the sentences of a long `headline` that `title` lacks.
+pub(crate) fn details(title: &str, headline: &[String]) -> Option<String> {
+    let rest: Vec<_> = headline.iter().map(String::as_str).filter(|it| !title.contains(it)).collect();
+    (headline.len() > OPENING_MAX).then(|| rest.join(" "))
 }
 
 /// Says whether a person has something to do while nothing is down.

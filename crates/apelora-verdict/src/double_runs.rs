@@ -22,16 +22,17 @@ pub(crate) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
         };
         let remedy = match is_old_lxd {
             true => format!(
-                "Run `uptime` on {name}, and reboot it unless that shows a boot since the failure. Then"
+                "Run `uptime` on {name}, and reboot it unless that shows a boot since the failure. Then: `apelora member \
+                 dismiss {}`.",
+                shell_quote(name)
             ),
-            false => format!("Reboot {name} or switch it off now. If you are sure that no copy runs there"),
+            false => Code::MayRunTwice.kind().remedy_for(name.as_str()),
         };
         let instances: Names = labels(found).collect();
         let sentence = format!(
             "{name} {cause}. It may still run {instances}, which {} moved away, and two copies destroy their data. \
-             {remedy}: `apelora member dismiss {}`.",
-            instances.pick("was", "were"),
-            shell_quote(name)
+             {remedy}",
+            instances.pick("was", "were")
         );
         let draft = finding(Code::MayRunTwice, sentence).about_member(name);
         Some(draft.needing_person().with_command(format!("apelora member show {}", shell_quote(name))).into())

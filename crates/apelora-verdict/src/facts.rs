@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_api::{Finding, FindingCode as Code, Level, NetworkLease};
+use apelora_api::NetworkLease;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::layout::Layout;
@@ -10,11 +10,9 @@ use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::status::{AwayInstances, InstanceStatus, MapStatus, MemberStatus};
 use apelora_fencing::stored_rows::DoubleRun;
 use apelora_fencing::upkeep::Upkeep;
-use apelora_fencing::wait::Wait;
 use apelora_fencing::worker_report::WorkerReport;
 use apelora_fencing::{MemberName, Product, ProofKind, ReasonCode};
 
-use crate::findings::finding;
 use crate::instances::is_restarting;
 
 /// Everything that the verdict depends on.
@@ -22,6 +20,8 @@ use crate::instances::is_restarting;
 pub struct Facts<'a> {
     /// Whether a leader watches the cluster.
     pub watch: LeaderView<'a>,
+    /// Whether a time without a member list has just ended, so that the reports of hosts and workers may be missing or old.
+    pub is_after_gap: bool,
     /// The members, and the names that only the BMC map or the database has, sorted by name.
     pub servers: Vec<Server<'a>>,
     /// The workers that run, with the leader.
@@ -93,6 +93,8 @@ pub struct Server<'a> {
     pub proof: Option<ProofKind>,
     /// Whether it has a power lock, be it a person's or that of a clean shutdown.
     pub is_locked: bool,
+    /// Whether it is away, and its incident counts that as unplanned. A later lock does not change this.
+    pub has_failed: bool,
     /// The stored finding that it may still run instances that were taken from it.
     pub double_run: Option<&'a DoubleRun>,
     /// Whether a power lock is past its planned end.
@@ -106,42 +108,12 @@ pub struct Server<'a> {
 }
 
 impl<'a> LeaderView<'a> {
-    /// Returns the leader's pass, if it shows the members as they are now. Otherwise returns a headline and its finding.
-    pub(crate) fn usable(&self) -> Result<&CurrentPass<'a>, (&'static str, Box<Finding>)> {
-        let (headline, draft) = match self {
-            Self::Current(CurrentPass { problem: Some(_), refuses_certificate: true, .. }) => {
-                let reason = ReasonCode::ClusterCertificate;
-                let sentence = format!("{} {}", reason.sentence(), reason.remedy());
-                (
-                    "The worker cannot verify the cluster's new certificate, so no server is protected.",
-                    finding(Code::ClusterUnreadable, sentence).needing_person(),
-                )
-            }
-            Self::Current(CurrentPass { problem: Some((problem, time)), .. }) => {
-                let sentence = format!(
-                    "Nothing is switched off or restarted while the member list cannot be read. {} The worker says: {}.",
-                    Code::ClusterUnreadable.kind().remedy,
-                    problem.trim_end_matches('.')
-                );
-                let is_over = Wait::MemberList.is_over(*time);
-                let draft = finding(Code::ClusterUnreadable, sentence).needing_person_if(is_over);
-                ("The cluster does not answer, so no server is protected.", draft)
-            }
-            Self::Current(leading) => return Ok(leading),
-            Self::Changing(text) => (
-                "No server is watched until a worker has taken the lead.",
-                finding(Code::LeaderChanges, text.clone()).at(Level::Down),
-            ),
-            Self::Stale(text) => (
-                "Nobody watches the servers, so none is protected.",
-                finding(Code::NoLeader, text.clone()).needing_person(),
-            ),
-            Self::Unknown(text) => (
-                "This host cannot tell how the servers are.",
-                finding(Code::CannotTell, text.clone()).needing_person(),
-            ),
-        };
-        Err((headline, Box::new(draft.into())))
+    /// Returns the leader's pass, if it shows the members as they are now.
+    pub(crate) const fn usable(&self) -> Option<&CurrentPass<'a>> {
+        match self {
+            Self::Current(leading @ CurrentPass { problem: None, .. }) => Some(leading),
+            _ => None,
+        }
     }
 }
 
@@ -149,6 +121,16 @@ impl<'a> Facts<'a> {
     /// Returns the servers that belong to the cluster.
     pub(crate) fn members(&self) -> impl Iterator<Item = &Server<'a>> + Clone {
         self.servers.iter().filter(|server| server.condition.state != MemberState::NotAMember)
+    }
+
+    /// Whether `server` is not back from an outage, and only readings that may date from it speak against a power-off.
+    pub(crate) fn is_late(&self, server: &Server<'_>) -> bool {
+        let Condition { state, needs_person, reason, .. } = &server.condition;
+        let reason = reason.as_deref().and_then(|code| code.parse().ok());
+        self.is_after_gap
+            && *state == MemberState::Silent
+            && !needs_person
+            && matches!(reason, Some(ReasonCode::ViewDisagrees | ReasonCode::BmcUnreachable))
     }
 
     /// The program that runs the cluster. Without a leader, Incus is assumed.
@@ -198,9 +180,19 @@ impl<'a> Server<'a> {
         matches!(self.listed, Some(ListedStatus::Moved(_)))
     }
 
-    /// Whether the member is locked, or is evacuated and answers.
+    /// Whether the member failed first, was locked afterwards, and is not back.
+    pub(crate) fn is_locked_after_failure(&self) -> bool {
+        self.is_locked && self.has_failed && !self.runs() && self.condition.state != MemberState::Evacuated
+    }
+
+    /// Whether the member was locked before it went away, if it did, or is evacuated and answers.
     pub(crate) fn is_in_planned_work(&self) -> bool {
-        self.is_locked || self.condition.state == MemberState::Evacuated
+        (self.is_locked && !self.is_locked_after_failure()) || self.condition.state == MemberState::Evacuated
+    }
+
+    /// The instances that its evacuation has stopped.
+    pub(crate) fn stopped_by_evacuation(&self) -> &'a [String] {
+        self.status.map_or(&[], |status| &status.stopped_by_evacuation)
     }
 
     /// The instances that have not returned to the member after a recovery.

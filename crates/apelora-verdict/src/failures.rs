@@ -1,17 +1,17 @@
 //! Answers whether anything is down now: servers that have failed or are in planned work, and their instances.
 
 use apelora_api::{Activity, Finding, FindingCode as Code, FindingKind, Level, NetworkLease};
-use apelora_fencing::ReasonCode;
 use apelora_fencing::condition::MemberState;
-use apelora_fencing::foreign_text::shell_quote;
+use apelora_fencing::foreign_text::{quotable, shell_quote};
 use apelora_fencing::status::InstanceStatus;
+use apelora_fencing::{Product, ReasonCode};
 
-use crate::facts::{Facts, Server};
-use crate::findings::{Draft, call, finding};
+use crate::facts::{CurrentPass, Facts, Server};
+use crate::findings::{Draft, call, finding, remedy_on};
 use crate::instances::{Placed, has_activity, is_restarting, label};
 use crate::text::Names;
 
-pub(crate) fn findings(facts: &Facts<'_>, placed: &[Placed<'_>]) -> Vec<Finding> {
+pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, placed: &[Placed<'_>]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for server in &facts.servers {
         let name = Names::from_iter([server.name]);
@@ -19,8 +19,11 @@ pub(crate) fn findings(facts: &Facts<'_>, placed: &[Placed<'_>]) -> Vec<Finding>
             |instance: &&Placed<'_>| instance.member == server.name && !is_restarting(instance.status);
         let down: Names =
             placed.iter().filter(is_own).filter(|own| own.is_down()).map(Placed::label).collect();
-        let drafts =
-            [about_server(server, &down), about_instances(server, &down), about_overdue_work(server)];
+        let drafts = [
+            about_server(facts, server, leading, &down),
+            about_instances(server, leading.product, &down),
+            about_overdue_work(server),
+        ];
         let command = || format!("apelora member show {}", shell_quote(server.name.as_str()));
         findings.extend(
             drafts.into_iter().flatten().map(|draft| draft.about(&name).with_command(command()).into()),
@@ -30,41 +33,22 @@ pub(crate) fn findings(facts: &Facts<'_>, placed: &[Placed<'_>]) -> Vec<Finding>
 }
 
 /// Describes a server that does not simply run. `down` names the instances that are down on it.
-fn about_server(server: &Server<'_>, down: &Names) -> Option<Draft> {
+fn about_server(
+    facts: &Facts<'_>,
+    server: &Server<'_>,
+    leading: &CurrentPass<'_>,
+    down: &Names,
+) -> Option<Draft> {
     let (name, condition) = (server.name, &server.condition);
     let explanation = format!("{name}: {}.", condition.unlabelled.as_ref().unwrap_or(&condition.sentence));
-    let is_recovering =
-        condition.state == MemberState::RestartingElsewhere || server.instances().iter().any(is_restarting);
+    let is_recovering = is_recovering(server);
     let may_be_down = |own: &InstanceStatus| {
         has_activity(own, Activity::Down)
             || (own.location.as_ref() == Some(name) && has_activity(own, Activity::Unknown))
     };
     let (level, sentence) = match condition.state {
         MemberState::NotAMember => return None,
-        _ if server.is_off() => {
-            let has_down = condition.needs_person || is_recovering || (!down.is_empty() && !server.is_locked);
-            if server.is_locked && !has_down {
-                return Some(planned_work(server, down));
-            }
-            let level = if has_down { Level::Down } else { Level::AtRisk };
-            // The finding `barred` says when it reboots.
-            let is_back = server.network_lease.as_ref().is_some_and(NetworkLease::tells_reboot);
-            let needs_person = condition.needs_person || !(has_down || is_back);
-            let advice = if condition.reason.as_deref() == Some(ReasonCode::DryRun.as_str()) {
-                " To restart them, end the dry run: `apelora enable`."
-            } else if is_back {
-                " It is on the network again."
-            } else if needs_person && !is_recovering && server.is_cut_off() {
-                " Nothing was switched off. If it has power, it reboots itself within three minutes of reaching the others, \
-                 unless it is locked; otherwise repair it and switch it on."
-            } else if needs_person && !is_recovering {
-                &format!(" {}", Code::ProvenOff.kind().remedy)
-            } else {
-                ""
-            };
-            let draft = in_state(condition.state, format!("{explanation}{advice}")).at(level);
-            return Some(draft.needing_person_if(needs_person));
-        }
+        _ if server.is_off() => return Some(about_proven_off(server, leading, down, &explanation)),
         _ if server.is_flapping() => {
             let level = if server.runs() { Level::AtRisk } else { Level::Down };
             return Some(finding(Code::Flapping, explanation).at(level).needing_person());
@@ -76,7 +60,19 @@ fn about_server(server: &Server<'_>, down: &Names) -> Option<Draft> {
         {
             (Level::Down, format!("{name}: {}.", condition.brief.as_deref().unwrap_or("silent")))
         }
-        _ if server.is_in_planned_work() => return Some(planned_work(server, down)),
+        _ if server.is_locked_after_failure()
+            && (!down.is_empty() || server.instances().iter().any(may_be_down)) =>
+        {
+            return Some(locked_and_silent(server, down, "has failed, and was locked afterwards"));
+        }
+        MemberState::Locked if !server.runs() && server.is_locked && condition.needs_person => {
+            return Some(locked_and_silent(
+                server,
+                down,
+                "is locked, and has been silent for longer than a reboot takes",
+            ));
+        }
+        _ if server.is_locked || server.is_in_planned_work() => return Some(planned_work(server, down)),
         _ if server.runs() => return None,
         MemberState::Booting
             if down.is_empty() && !is_recovering && !server.instances().iter().any(may_be_down) =>
@@ -96,9 +92,84 @@ fn about_server(server: &Server<'_>, down: &Names) -> Option<Draft> {
         {
             return Some(call(Code::EvacuatedAndSilent, &explanation));
         }
+        // The leader has not seen the end of the lock yet.
+        MemberState::Locked => {
+            let draft = finding(Code::Silent, format!("{name} is silent, and its lock has just ended."));
+            return Some(draft.needing_person_if(condition.needs_person));
+        }
+        _ if facts.is_late(server) => {
+            (Level::Down, format!("Apelora can read the cluster again, and {name} is not back yet."))
+        }
+        MemberState::NotProvenOff => {
+            (Level::Down, format!("{explanation} {}", Code::NotProvenOff.kind().remedy_for(name.as_str())))
+        }
         _ => (Level::Down, explanation),
     };
     Some(in_state(condition.state, sentence).at(level).needing_person_if(condition.needs_person))
+}
+
+fn is_recovering(server: &Server<'_>) -> bool {
+    server.condition.state == MemberState::RestartingElsewhere || server.instances().iter().any(is_restarting)
+}
+
+/// Describes a server that is off or cut off.
+fn about_proven_off(
+    server: &Server<'_>,
+    leading: &CurrentPass<'_>,
+    down: &Names,
+    explanation: &str,
+) -> Draft {
+    let (condition, is_recovering) = (&server.condition, is_recovering(server));
+    let has_down =
+        condition.needs_person || is_recovering || (!down.is_empty() && !server.is_in_planned_work());
+    if server.is_locked && !has_down {
+        return planned_work(server, down);
+    }
+    let level = if has_down { Level::Down } else { Level::AtRisk };
+    // The finding `barred` says when it reboots.
+    let is_back = server.network_lease.as_ref().is_some_and(NetworkLease::tells_reboot);
+    // Under any lock, the leader gives instances that cannot move the time of a reboot.
+    let awaits_repair = server.is_locked_after_failure() && !is_recovering && condition.reason.is_none();
+    let needs_person = condition.needs_person || awaits_repair || !(has_down || is_back);
+    let advice = if condition.reason.as_deref() == Some(ReasonCode::DryRun.as_str()) {
+        Some(match leading.worker.is_some_and(|worker| worker.is_dry_run(Some(true))) {
+            true => "To restart them, end the dry run: start every worker without --dry-run.",
+            false => "To restart them, end the dry run: `apelora enable`.",
+        })
+    } else if is_back {
+        Some("It is on the network again.")
+    } else if needs_person && !is_recovering && server.is_cut_off() {
+        Some(
+            "Nothing was switched off. If it has power, it reboots itself within three minutes of reaching the others, \
+             unless a lock or a dry run postpones that; otherwise repair it and switch it on.",
+        )
+    } else {
+        (needs_person && !is_recovering).then_some(Code::ProvenOff.kind().remedy)
+    };
+    let draft = in_state(condition.state, explanation.to_owned()).followed_by(advice.map(str::to_owned));
+    draft.at(level).needing_person_if(needs_person)
+}
+
+/// Says what the lock of a silent server prevents, and what it does not.
+fn locked_and_silent(server: &Server<'_>, down: &Names, predicate: &str) -> Draft {
+    let name = server.name;
+    let or_bar = if server.network_lease.is_some() { " or cutting it off" } else { "" };
+    let example = if server.lacks_bmc() { "" } else { ", as when its BMC reads Off" };
+    let sentence = format!(
+        "{name} {predicate}.{} The lock keeps Apelora from switching it off{or_bar}. Its instances still restart elsewhere \
+         if there is another proof{example}. {}",
+        down_meanwhile(down),
+        Code::LockedAndSilent.kind().remedy_for(name.as_str())
+    );
+    let after_shutdown = (!server.has_failed)
+        .then(|| format!("After a clean shutdown: `apelora member end-boot {}`.", shell_quote(name)));
+    finding(Code::LockedAndSilent, sentence)
+        .followed_by(after_shutdown)
+        .needing_person_if(server.condition.needs_person)
+}
+
+fn down_meanwhile(down: &Names) -> String {
+    if down.is_empty() { String::new() } else { format!(" {down} {} down meanwhile.", down.is()) }
 }
 
 /// Begins the finding about a failed server, whose code is the name of its state.
@@ -107,20 +178,9 @@ fn in_state(state: MemberState, sentence: String) -> Draft {
     Draft::new(FindingKind { code, ..code.parse().unwrap_or(Code::Unknown).kind() }, sentence)
 }
 
-/// Describes planned work without the reason that a person gave, which is not Apelora's text.
+/// Describes planned work or a repair, without the reason that a person gave, which is not Apelora's text.
 fn planned_work(server: &Server<'_>, down: &Names) -> Draft {
     let name = server.name;
-    let waiting =
-        if down.is_empty() { String::new() } else { format!(" {down} {} down meanwhile.", down.is()) };
-    if server.condition.state == MemberState::Locked && !server.runs() && server.condition.needs_person {
-        let sentence = format!(
-            "{name} has been silent for longer than a reboot takes, and a power lock keeps it on.{waiting} Ask who works \
-             there. If nobody does: `apelora member work stop {quoted} --switch-off`, or after a clean shutdown `apelora \
-             member end-boot {quoted}`.",
-            quoted = shell_quote(name)
-        );
-        return finding(Code::LockedAndSilent, sentence).needing_person();
-    }
     let state = match server.condition.state {
         _ if server.is_cut_off() => "is cut off",
         _ if server.is_off() => "is off",
@@ -134,15 +194,24 @@ fn planned_work(server: &Server<'_>, down: &Names) -> Draft {
     } else {
         Level::AtRisk
     };
-    finding(Code::PlannedWork, format!("{name} is in planned work and {state}.{waiting}")).at(level)
+    let sentence = match server.is_locked_after_failure() {
+        true => format!(
+            "{name} has failed and {state}. It is locked for its repair, and no instance waits for it."
+        ),
+        false => format!("{name} is in planned work and {state}.{}", down_meanwhile(down)),
+    };
+    let stopped = Names::from_iter(server.stopped_by_evacuation());
+    let stopped =
+        (!stopped.is_empty()).then(|| format!("{stopped} {} stopped until it is restored.", stopped.is()));
+    finding(Code::PlannedWork, sentence).followed_by(stopped).at(level)
 }
 
 /// Describes the instances that are down or in trouble although their server's own finding does not say so.
-fn about_instances(server: &Server<'_>, down: &Names) -> Option<Draft> {
+fn about_instances(server: &Server<'_>, product: Product, down: &Names) -> Option<Draft> {
     let is_silent = server.condition.state == MemberState::Silent && server.condition.needs_person;
     let is_explained = server.is_off()
         || (is_silent && !down.is_empty() && server.is_evacuated())
-        || !(server.runs() || server.is_in_planned_work());
+        || !(server.runs() || server.is_locked || server.is_in_planned_work());
     if is_explained && server.condition.state != MemberState::NotAMember {
         return None;
     }
@@ -152,7 +221,14 @@ fn about_instances(server: &Server<'_>, down: &Names) -> Option<Draft> {
         let (need, example) = (names.pick("needs", "need"), names.pick("", names.first()));
         let colon = names.pick("", ": ");
         let sentence = format!("{names} {need} you. {example}{colon}{}", first.sentence);
-        return Some(finding(Code::InstancesDown, sentence).needing_person());
+        let instance = match first.project.as_str() {
+            "default" => shell_quote(&first.name),
+            project => format!("{} --project {}", shell_quote(&first.name), shell_quote(project)),
+        };
+        let remedy = server
+            .runs()
+            .then(|| remedy_on(Code::InstancesDown, product).replace("INSTANCE", &quotable(&instance)));
+        return Some(finding(Code::InstancesDown, sentence).followed_by(remedy).needing_person());
     }
     let restarting: Names = server.instances().iter().filter(|own| is_restarting(own)).map(label).collect();
     if !restarting.is_empty() {
@@ -163,7 +239,7 @@ fn about_instances(server: &Server<'_>, down: &Names) -> Option<Draft> {
         let has_error = server.instances().iter().any(|own| has_activity(own, Activity::Error));
         let sentence = match has_error {
             true => format!(
-                "{down} {} not run on {}. You are called if that lasts.",
+                "{down} {} not run on {}. That needs you if it lasts.",
                 down.pick("does", "do"),
                 server.name
             ),
@@ -176,10 +252,9 @@ fn about_instances(server: &Server<'_>, down: &Names) -> Option<Draft> {
 fn about_overdue_work(server: &Server<'_>) -> Option<Draft> {
     let name = server.name;
     server.is_overdue.then(|| {
-        let sentence = format!(
-            "The planned work on {name} should be over, and its power is still locked. End it with `apelora member work \
-             stop {quoted}`, or give it more time with `apelora member work start {quoted} --until TIME`.", quoted = shell_quote(name)
-        );
+        let remedy = Code::WorkOverdue.kind().remedy_for(name.as_str());
+        let sentence =
+            format!("The planned work on {name} should be over, and its power is still locked. {remedy}");
         finding(Code::WorkOverdue, sentence).needing_person()
     })
 }

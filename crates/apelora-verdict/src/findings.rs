@@ -1,7 +1,7 @@
 //! Builds findings from their rows in the table.
 
 use apelora_api::{Finding, FindingCode, FindingKind, Level, OpenEnum};
-use apelora_fencing::MemberName;
+use apelora_fencing::{MemberName, Product};
 
 use crate::text::Names;
 
@@ -18,6 +18,11 @@ pub(crate) fn call(code: FindingCode, cause: &str) -> Draft {
     finding(code, format!("{cause} {}", code.kind().remedy)).needing_person()
 }
 
+/// The table's remedy, with the client of `product` in its commands.
+pub(crate) fn remedy_on(code: FindingCode, product: Product) -> String {
+    code.kind().remedy.replace("`incus ", &format!("`{} ", product.command()))
+}
+
 impl Draft {
     pub(crate) fn new(kind: FindingKind, sentence: String) -> Self {
         let (code, level) = (kind.code.to_owned(), OpenEnum::Known(kind.levels[0]));
@@ -27,6 +32,11 @@ impl Draft {
     pub(crate) fn at(self, level: Level) -> Self {
         debug_assert!(self.1.levels.contains(&level), "the row of {} lacks {level:?}", self.1.code);
         Self(Finding { level: OpenEnum::Known(level), ..self.0 }, self.1)
+    }
+
+    pub(crate) fn followed_by(mut self, sentences: Option<String>) -> Self {
+        self.0.sentence.extend(sentences.map(|text| format!(" {text}")));
+        self
     }
 
     pub(crate) fn needing_person(self) -> Self {

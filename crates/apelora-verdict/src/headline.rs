@@ -17,19 +17,19 @@ use crate::text::{Names, group};
 
 pub(crate) const CANNOT_TELL: &str = "This host cannot tell whether the servers are protected.";
 
-/// Composes the headline of `status`, which is complete otherwise.
+/// Composes the sentences of the headline of `status`, which is complete otherwise.
 pub(crate) fn compose(
     facts: &Facts<'_>,
     placed: &[Placed<'_>],
     status: &Status,
     outlook: Option<String>,
-) -> String {
+) -> Vec<String> {
     let has_code = |code: Code| status.findings.iter().any(|finding| finding.code == code);
     let is_planned = |server: &Server<'_>| is_planned(status, server);
     let failed = failed_servers(facts, status);
     let off: Names = failed.iter().filter(|server| server.is_off()).map(|server| server.name).collect();
     let outcome = Outcome::of(facts, &failed, placed);
-    let mut sentences = describe_servers(&failed);
+    let mut sentences = describe_servers(facts, &failed);
     let flapping: Names =
         facts.members().filter(|server| server.is_flapping()).map(|server| server.name).collect();
     sentences.extend(
@@ -48,10 +48,17 @@ pub(crate) fn compose(
             _ => {}
         }
     }
+    let mut urgent = status.findings.iter().filter(|finding| finding.is_urgent());
+    // "Until you switch it on" asks for a person already.
+    let is_said =
+        !has_cut_off && !outcome.waiting.is_empty() && outcome.stuck.is_empty() && outcome.left_on.is_empty();
+    let calls =
+        urgent.any(|finding| !is_said || finding.members.iter().any(|member| !off.0.contains(member)));
     let is_settled =
         off.0.len() == failed.len() && !has_code(Code::OtherFailure) && outcome.restarting.is_empty();
     match (off.is_empty(), status.protected) {
         _ if !is_settled && !sentences.is_empty() => {}
+        (false, 0) if calls => sentences.push("No other server is protected.".to_owned()),
         (false, 0) if outcome.awaited.len() < off.0.len() => {
             sentences.push(format!("Until {}, a second failure needs you.", comeback(&off, has_cut_off)));
         }
@@ -76,6 +83,8 @@ pub(crate) fn compose(
         };
         let down: Names = on_planned.filter(waits).map(Placed::label).collect();
         sentences.extend((!down.is_empty()).then(|| format!("{down} {} down meanwhile.", down.is())));
+        let stopped: Names = facts.members().flat_map(Server::stopped_by_evacuation).collect();
+        sentences.extend((!stopped.is_empty()).then(|| format!("The evacuation has stopped {stopped}.")));
     }
     if has_code(Code::InstancesStarting) {
         sentences.push("Not all instances run yet.".to_owned());
@@ -106,16 +115,12 @@ pub(crate) fn compose(
         let is_meant = |finding: &Finding| finding.needs_person && codes.iter().any(|it| finding.code == *it);
         sentences.extend(status.findings.iter().any(is_meant).then(|| sentence.to_owned()));
     }
-    let mut urgent = status.findings.iter().filter(|finding| finding.is_urgent());
-    // "Until you switch it on" asks for a person already.
-    let is_said =
-        !has_cut_off && !outcome.waiting.is_empty() && outcome.stuck.is_empty() && outcome.left_on.is_empty();
-    if urgent.any(|finding| !is_said || finding.members.iter().any(|member| !off.0.contains(member))) {
+    if calls {
         sentences.push("You are needed.".to_owned());
     } else if status.level() == Level::Protected {
         sentences.push("Nothing is needed from you.".to_owned());
     }
-    sentences.join(" ")
+    sentences
 }
 
 pub(crate) fn count_protected(status: &Status) -> String {
@@ -138,7 +143,8 @@ pub(crate) fn count_restarts(causes: &Causes<'_>, placed: &[Placed<'_>]) -> Opti
 }
 
 pub(crate) fn is_planned(status: &Status, server: &Server<'_>) -> bool {
-    status.findings_about(server.name.as_str()).any(|finding| finding.code == Code::PlannedWork)
+    server.is_in_planned_work()
+        && status.findings_about(server.name.as_str()).any(|finding| finding.code == Code::PlannedWork)
 }
 
 /// Returns the members that do not run, outside planned work.
@@ -163,10 +169,10 @@ fn comeback(off: &Names, has_cut_off: bool) -> String {
 }
 
 /// Says what has happened to the failed servers. Those in the same state share a sentence.
-fn describe_servers(failed: &[&Server<'_>]) -> Vec<String> {
+fn describe_servers(facts: &Facts<'_>, failed: &[&Server<'_>]) -> Vec<String> {
     let mut failed = failed.to_vec();
     failed.sort_by_key(|server| server.condition.state);
-    group(failed.iter().map(|server| (predicate(server), server.name)))
+    group(failed.iter().map(|server| (predicate(facts, server), server.name)))
         .iter()
         .map(|((singular, plural), names)| format!("{names} {}.", names.pick(singular, plural)))
         .collect()
@@ -177,7 +183,7 @@ fn is_left_on(server: &Server<'_>) -> bool {
 }
 
 /// What is said about a failed server, in the singular and in the plural.
-fn predicate(server: &Server<'_>) -> (&'static str, &'static str) {
+fn predicate(facts: &Facts<'_>, server: &Server<'_>) -> (&'static str, &'static str) {
     let condition = &server.condition;
     let is_distrusted = condition.reason.as_deref() == Some(ReasonCode::Distrusted.as_str());
     let has_lease = server.network_lease.is_some();
@@ -213,11 +219,11 @@ fn predicate(server: &Server<'_>) -> (&'static str, &'static str) {
             ("failed and is being switched off", "failed and are being switched off")
         }
         MemberState::Booting => ("may be booting", "may be booting"),
-        MemberState::Locked => {
-            ("is silent, and a power lock keeps it on", "are silent, and power locks keep them on")
-        }
         MemberState::Unknown => ("is in an unknown state", "are in an unknown state"),
         _ if server.is_evacuated() => ("is evacuated and silent", "are evacuated and silent"),
+        // The lock counts before the leader has seen it.
+        _ if server.is_locked => ("is silent and locked", "are silent and locked"),
+        state if state == MemberState::Locked || facts.is_late(server) => ("is silent", "are silent"),
         _ if condition.reason.as_deref() == Some(ReasonCode::StillRuns.as_str()) => {
             ("is Offline in the cluster, but still runs", "are Offline in the cluster, but still run")
         }

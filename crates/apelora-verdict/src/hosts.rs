@@ -95,41 +95,43 @@ pub(crate) fn about_configuration(facts: &Facts<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
 
     let newest = shared.newest_supplied().filter(|newest| *newest < number && shared.age > SPREADING_TIME);
+    // Hosts cannot report during an outage, and take a moment afterwards.
+    let has_all_reports = facts.watch.usable().is_some() && !facts.is_after_gap;
+    let is_lost = has_all_reports || living().count() == shared.head.hosts.len();
     findings.extend(newest.map(|newest| {
         let sentence = format!(
             "No living host can supply version {number} of the configuration, so version {newest} is in use."
         );
         call(Code::ConfigurationUnavailable, &sentence)
+            .needing_person_if(is_lost)
             .with_command("apelora audit list --action configuration.changed")
     }));
     for (name, report) in living() {
         let problem = report.problem.as_deref().map(|text| quotable(text.trim_end_matches('.')));
         let sentence = match problem {
             _ if is_behind(report) && newest.is_none_or(|newest| report.version < newest) => {
-                let cause = problem.map_or("See `journalctl -u apelora-agent` there".to_owned(), |text| {
-                    format!("It says: {text}")
-                });
+                let cause = problem.map(|text| format!(" It says: {text}.")).unwrap_or_default();
                 format!(
-                    "{name} uses version {} of the configuration, and {number} counts. {cause}.",
+                    "{name} uses version {} of the configuration, and {number} counts.{cause}",
                     report.version
                 )
             }
             Some(problem) => format!("{name} cannot use the shared configuration: {problem}."),
             None => continue,
         };
-        findings.push(finding(Code::HostBehind, sentence).needing_person().with_command("apelora host list"));
+        findings.push(call(Code::HostBehind, &sentence).with_command("apelora host list"));
     }
     let edited: Names = living().filter(|(_, report)| report.is_edited).map(|(name, _)| name).collect();
     if !edited.is_empty() {
         let sentence = format!("Shared files were edited on {edited}, and the other hosts do not have that.");
         findings.push(call(Code::HostEdited, &sentence).with_command("apelora config show"));
     }
-    findings.extend(silent(facts, shared));
+    findings.extend(silent(facts, shared, has_all_reports));
     findings.into_iter().map(Finding::from).collect()
 }
 
 /// Describes the hosts without a recent report.
-fn silent(facts: &Facts<'_>, shared: &Shared) -> Vec<Draft> {
+fn silent(facts: &Facts<'_>, shared: &Shared, has_all_reports: bool) -> Vec<Draft> {
     let is_up = |name: &str| {
         let is_settled = |server: &Server<'_>| !server.status.is_some_and(|status| status.has_just_returned);
         match facts.members().find(|server| server.name.as_str() == name) {
@@ -147,7 +149,11 @@ fn silent(facts: &Facts<'_>, shared: &Shared) -> Vec<Draft> {
     if !up.is_empty() {
         let sentence =
             format!("The agent on {up} does not report, so changed passwords and accounts may not arrive.");
-        findings.push(call(Code::AgentSilent, &sentence).with_command("apelora host list"));
+        let draft = match has_all_reports {
+            true => call(Code::AgentSilent, &sentence),
+            false => finding(Code::AgentSilent, format!("{sentence} That may pass after an outage.")),
+        };
+        findings.push(draft.with_command("apelora host list"));
     }
     let is_behind = |name: &&String| {
         shared.reports.get(*name).is_none_or(|last| last.report.version < shared.head.number)

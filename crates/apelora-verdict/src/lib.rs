@@ -17,6 +17,7 @@ mod holds;
 mod hosts;
 mod instances;
 mod layout;
+mod missing_view;
 mod notes;
 mod protection;
 mod succession;
@@ -47,9 +48,9 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
     let is_called = closed.iter().any(|finding| finding.needs_person);
     findings.extend(closed);
     let (causes, headline) = match facts.watch.usable() {
-        Ok(leading) => {
+        Some(leading) => {
             let causes = protection::causes(facts, leading, &placed);
-            findings.extend(failures::findings(facts, &placed));
+            findings.extend(failures::findings(facts, leading, &placed));
             findings.extend(protection::findings(facts, leading, &causes));
             findings.extend(layout::findings(facts, leading, &placed));
             findings.extend(valves::warnings(facts, leading));
@@ -58,9 +59,10 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
             findings.extend(notes::about_cluster(facts, leading, &placed));
             (Some(causes), None)
         }
-        Err((headline, finding)) => {
+        None => {
+            let (headline, finding) = missing_view::describe(facts);
             let call = if is_called || finding.is_urgent() { " You are needed." } else { "" };
-            findings.push(*finding);
+            findings.push(finding);
             (None, Some(format!("{headline}{call}")))
         }
     };
@@ -93,13 +95,15 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
     let outlook = causes.and_then(|causes| headline::count_restarts(&causes, &placed));
     (status.headline, status.brief) = match headline {
         Some(headline) => (headline.clone(), headline.into()),
-        None => (
-            headline::compose(facts, &placed, &status, outlook.clone()),
-            brief::compose(facts, &placed, &status, outlook),
-        ),
+        None => {
+            let sentences = headline::compose(facts, &placed, &status, outlook.clone());
+            let brief = brief::compose(facts, &placed, &status, outlook);
+            (sentences.join(" "), Brief { details: brief::details(&brief.title, &sentences), ..brief })
+        }
     };
     if let Some(danger) = double_runs::headline(facts) {
         status.brief.title.clone_from(&danger);
+        status.brief.details = status.brief.details.take().map(|_| status.headline.clone());
         status.headline = format!("{danger} {}", status.headline);
     }
     status
@@ -107,14 +111,14 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
 
 /// Lists all instances with the members that they are on and would go to.
 pub fn instances(facts: &Facts<'_>) -> Instances {
-    let current = facts.watch.usable().is_ok();
+    let current = facts.watch.usable().is_some();
     let placed = instances::place(&facts.servers);
-    let causes = facts.watch.usable().ok().map(|leading| protection::causes(facts, leading, &placed));
+    let causes = facts.watch.usable().map(|leading| protection::causes(facts, leading, &placed));
     let describe = |instance: &Placed<'_>| {
         let protection = causes.as_ref().and_then(|causes| causes.get(instance.member));
         let causes = protection.map(|protection| &protection.causes);
         let is_recovered = protection.is_some_and(|protection| protection.covers(instance));
-        let tie = facts.watch.usable().ok().and_then(|leading| layout::tie_of(leading.layout, instance));
+        let tie = facts.watch.usable().and_then(|leading| layout::tie_of(leading.layout, instance));
         let activity = instance.status.activity.clone().filter(|_| current);
         PlacedInstance {
             project: instance.status.project.clone(),
@@ -164,6 +168,7 @@ fn server_status(
         past_valve: own().filter(|instance| ways::is_past_valve(instance)).map(Placed::label).collect(),
         cut_off: server.is_cut_off(),
         away: server.away().map(|away| away.names.clone()).unwrap_or_default(),
+        stays_away: server.away().map(|away| away.staying.clone()).unwrap_or_default(),
         cause: causes
             .map_or(Some("it is not watched".to_owned()), |causes| causes.first().map(Cause::summary)),
         planned_work: server.is_in_planned_work(),

@@ -65,12 +65,19 @@ pub(crate) fn about_messages(facts: &Facts<'_>, occasion: &str) -> Option<Findin
     })
 }
 
-/// Says that instances have not returned to a server that is back. After a week, that counts as intended.
+/// Names the instances that can return to a server that is back. After a week, that counts as intended.
 fn instances_away(server: &Server<'_>, product: Product) -> Option<Draft> {
     let away = server.away().filter(|away| away.is_recent && server.double_run.is_none())?;
-    let (names, member) = (Names(away.names.clone()), server.name);
+    let names: Names = away.names.iter().filter(|name| !away.staying.contains(name)).collect();
+    if names.is_empty() {
+        return None;
+    }
+    let member = server.name;
     let (remedy, command) = match product {
         Product::OldLxd => (format!(" To return one, {}.", return_by_hand(member.as_str())), None),
+        _ if server.is_in_maintenance => {
+            (" Nothing can move back while it is in maintenance.".to_owned(), None)
+        }
         _ => (String::new(), Some(format!("apelora member move-back {}", shell_quote(member)))),
     };
     let sentence = format!("{member} is back, and {names} {} still on other servers.{remedy}", names.is());
@@ -121,7 +128,7 @@ fn gaps(facts: &Facts<'_>, product: Product) -> Vec<Draft> {
                     "The uptime of {names} cannot be read, so a reboot goes unnoticed: a shutdown lock lasts its full \
                      time, and after a recovery you are asked whether instances run twice."
                 );
-                let command = format!("{client} cluster info {}", names.first());
+                let command = format!("{client} cluster info {}", shell_quote(names.first()));
                 return Some(finding(Code::UptimeUnreadable, sentence).about(&names).with_command(command));
             }
             Gap::Memory => {

@@ -23,7 +23,7 @@ use crate::succession::{self, LocatedWorker};
 use crate::text::{Names, group};
 use crate::{hosts, layout, valves, ways};
 
-const JUST_BACK: &str = "A server has only just come back, so that may pass.";
+const JUST_BACK: &str = "A server or the network has only just come back, so that may pass.";
 const WHEN_BACK: &str = "That may pass when all servers are back in service.";
 const OR_BMC: &str = "Or add its BMC with `apelora bmc add`.";
 const OR_LEASE: &str = " On Ceph, `apelora network-lease enable` protects servers without a BMC.";
@@ -59,7 +59,7 @@ pub(crate) enum Cause {
     Stays(StayReason, Names),
     /// Its network lease is not armed. The clauses are the leader's.
     Unarmed { why: Unarmed, cause: String, remedy: Option<String>, has_bmc: bool },
-    /// It is armed, but was barred or switched off too recently.
+    /// It is armed, but the latest pass would not have barred it, as just after a bar or a power-off.
     BarPaused,
     /// A closed valve may not stop the named instances. A gap that this version does not know is `None`.
     PastValve(Option<ValveGap>, Names),
@@ -170,6 +170,10 @@ fn of_running_server(
     causes.extend(stays.into_iter().map(|(reason, names)| Cause::Stays(reason, names)));
     causes
         .extend(forecast.doubts.iter().map(|doubt| doubt.known().map_or(Cause::OtherVersion, Cause::Doubt)));
+    if causes.iter().any(|cause| matches!(cause, Cause::Doubt(Doubt::NotListedYet | Doubt::InventoryStale))) {
+        // The plan rests on an old reading of the targets.
+        causes.retain(|cause| !matches!(cause, Cause::Stays(StayReason::NoRoom | StayReason::NoTarget, _)));
+    }
     if causes.contains(&Cause::Refused(ReasonCode::NotMinority)) {
         // These would only repeat that too many servers are away.
         causes.retain(|cause| {
@@ -191,8 +195,8 @@ fn of_running_server(
 pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, causes: &Causes<'_>) -> Vec<Finding> {
     let away: Names = facts.members().filter(|server| !server.runs()).map(|server| server.name).collect();
     let has_planned_work = facts.members().any(Server::is_in_planned_work);
-    let has_return =
-        facts.members().any(|server| server.status.is_some_and(|status| status.has_just_returned));
+    let has_return = facts.is_after_gap
+        || facts.members().any(|server| server.status.is_some_and(|status| status.has_just_returned));
     let is_replicated = facts.workers.iter().any(|worker| worker.database_copies > 1);
     let awaited = facts.shared.into_iter().flat_map(|shared| &shared.head.awaited);
     // Hosts that have joined by a file run workers, and are no hosts of the shared configuration.
@@ -229,7 +233,7 @@ struct RemedyContext<'a> {
     /// The members that do not run, or are evacuated.
     away: Names,
     has_planned_work: bool,
-    /// Whether a member has just come back.
+    /// Whether a member or the whole cluster has just come back.
     has_return: bool,
     /// Whether the lease agent of a running member does not answer. That has its own finding.
     has_silent_agent: bool,
@@ -317,7 +321,7 @@ impl Cause {
             Self::SoleService(Service::LinstorController, holder) => {
                 return format!("a start needs the only LINSTOR controller, which is on {holder}");
             }
-            Self::BarPaused => "a bar or a power-off of it was tried a moment ago",
+            Self::BarPaused => "its network lease could not be used a moment ago",
             Self::SuccessorLacksAgents(worker) => {
                 return format!("worker {worker} could lead, and too few lease agents answer it");
             }
@@ -349,10 +353,10 @@ impl Cause {
                 Code::SuccessorLacksCluster
             }
             Self::Stays(StayReason::NoRoom, _) => Code::NoRoom,
+            Self::PastValve(..) | Self::Stays(StayReason::BypassesValve, _) => Code::BypassesValve,
             Self::Stays(..) => Code::NoRestartTarget,
             Self::Unarmed { why: Unarmed::Arming | Unarmed::NotAsked, .. } => Code::Arming,
             Self::Unarmed { .. } | Self::BarPaused => Code::NotArmed,
-            Self::PastValve(..) => Code::BypassesValve,
             Self::SuccessorLacksAgents(_) => Code::SuccessorLacksAgents,
         };
         Some(code.kind())
@@ -369,11 +373,15 @@ impl Cause {
         Some(draft.needing_person_if(needs_person).with_any_command(command).into())
     }
 
-    /// Says that one of the two ways to a proof would fail, if that lasts until a person acts.
+    /// Says that one of the two ways to a proof would fail, if that lasts until a person acts or the member arms.
     ///
     /// A BMC that fails calls a person, as it does without the lease: any release leaves the member with nothing.
     fn note(&self, members: &Names, context: &RemedyContext<'_>) -> Option<Finding> {
-        let Remedy::Person(text, command) = self.remedy(members.first(), context)? else { return None };
+        let (text, command) = match (self.remedy(members.first(), context)?, self) {
+            (Remedy::Person(text, command), _) => (text, command),
+            (Remedy::None(text), Self::Unarmed { why: Unarmed::Arming, .. }) => (text, None),
+            (Remedy::None(_), _) => return None,
+        };
         let (code, way) = match self {
             Self::Refused(_) | Self::Doubt(_) | Self::SuccessorLacksBmc(_) => (Code::BmcUnusable, "a BMC"),
             _ => (Code::NeedsBmc, "the network lease"),
@@ -411,12 +419,7 @@ impl Cause {
                 Remedy::Person(text, show())
             }
             Self::SuccessorLacksAgents(_) if context.is_unsettled() => Remedy::None(WHEN_BACK.to_owned()),
-            Self::SuccessorLacksAgents(worker) => Remedy::Person(
-                format!(
-                    "On {worker}, see that the worker can read the roster, and reaches the agents' UDP port."
-                ),
-                Some(valves::SHOW.to_owned()),
-            ),
+            Self::SuccessorLacksAgents(_) => person(usual, Some(valves::SHOW.to_owned())),
             Self::LeaderChanges
             | Self::Doubt(Doubt::NotCheckedYet | Doubt::NotListedYet | Doubt::UuidNotReadYet) => passes(),
             Self::Doubt(Doubt::OtherFailure) => Remedy::None("A second failure now may need you.".to_owned()),
@@ -425,10 +428,7 @@ impl Cause {
                 person(usual, Some(format!("apelora bmc check {}", shell_quote(member))))
             }
             Self::Doubt(Doubt::InventoryStale) => {
-                let product = context.leading.product.name();
-                let text =
-                    format!("Look at {product} and at the worker's log, which says what cannot be read.");
-                Remedy::Person(text, show())
+                person(&format!("Look at {}. {usual}", context.leading.product.name()), show())
             }
             Self::Doubt(Doubt::MayBeSwapped) => person(
                 &format!("Neither server reports a hardware UUID of its own. {usual}"),
@@ -467,12 +467,6 @@ impl Cause {
             Self::OnlyWorker | Self::Database | Self::SuccessorLacksCluster(_) if context.has_return => {
                 Remedy::None(JUST_BACK.to_owned())
             }
-            Self::SuccessorLacksCluster(worker) => Remedy::Person(
-                format!(
-                    "Look at the log of the worker on {worker}, its APELORA_INCUS_URL and its client certificate."
-                ),
-                None,
-            ),
             Self::Database if context.is_replicated => person(
                 "Too few of the database's hosts are connected. `apelora-galera status` names those to join or repair.",
                 None,
@@ -485,12 +479,14 @@ impl Cause {
             Self::SoleService(_, holder) if holder.as_str() != member => {
                 Remedy::None(format!("Until {holder} is back, no such start works."))
             }
-            Self::Database | Self::SoleService(..) => person(usual, None),
+            Self::Database | Self::SoleService(..) | Self::SuccessorLacksCluster(_) => person(usual, None),
             Self::SuccessorLacksBmc(worker) => Remedy::Person(
                 format!("Give {worker} the same BMC map and passwords as the leading worker. {usual}"),
                 Some(ALIGN_COMMAND.to_owned()),
             ),
-            Self::Stays(StayReason::NoRoom, _) => Remedy::Person(format!("{usual} {or_stay}"), show()),
+            Self::Stays(StayReason::NoRoom | StayReason::BypassesValve, _) => {
+                Remedy::Person(format!("{usual} {or_stay}"), show())
+            }
             Self::Stays(reason, _) => Remedy::Person(format!("{} {or_stay}", reason.sentence()), show()),
         })
     }
@@ -506,7 +502,7 @@ fn unarmed_remedy(why: Unarmed, remedy: Option<&str>, has_bmc: bool, context: &R
         Unarmed::Arming | Unarmed::NotAsked | Unarmed::Barred | Unarmed::DryRun | Unarmed::PowerLocked => {
             Remedy::None("That passes by itself.".to_owned())
         }
-        Unarmed::AgentJustSilent => Remedy::None("You are called if that lasts.".to_owned()),
+        Unarmed::AgentJustSilent => Remedy::None("That needs you if it lasts.".to_owned()),
         Unarmed::TooFewPeers if context.is_unsettled() => Remedy::None(WHEN_BACK.to_owned()),
         Unarmed::PeersLocked => Remedy::None("That ends with their planned work.".to_owned()),
         // A finding about the valves calls the person.
@@ -525,7 +521,7 @@ fn refusal_remedy(reason: ReasonCode, member: &str, context: &RemedyContext<'_>)
     let (away, map) = (&context.away, context.leading.map);
     let check = || Some(format!("apelora bmc check {}", shell_quote(member)));
     let or_lease = if context.leading.product.is_incus() { OR_LEASE } else { "" };
-    let own_remedy = reason.remedy().replace("MEMBER", member);
+    let own_remedy = FindingKind::refusal(reason).remedy_for(member);
     Some(match reason {
         R::NotMinority | R::ViewDisagrees | R::FailureDomain if !away.is_empty() => {
             Remedy::None(format!("Until {away} {} back, a failure needs you.", away.is()))

@@ -3,6 +3,7 @@
 mod first_glance;
 mod hosts;
 mod layout;
+mod locks;
 mod lxd;
 mod network_lease;
 mod upkeep;
@@ -23,6 +24,7 @@ struct Member {
     listed: Option<&'static str>,
     proof: Option<ProofKind>,
     is_locked: bool,
+    has_failed: bool,
     has_node: bool,
     former_node: Option<&'static str>,
     double_run: Option<DoubleRun>,
@@ -38,6 +40,9 @@ struct Cluster {
     roster_problem: Option<&'static str>,
     layout: Layout,
     product: Product,
+    /// Why the member list has been unreadable for a minute.
+    problem: Option<&'static str>,
+    is_after_gap: bool,
 }
 
 static NO_LAYOUT: Layout = Layout { sole_services: Vec::new(), nic_ties: Vec::new() };
@@ -93,12 +98,14 @@ fn member(name: &str) -> Member {
         forecast: Some(Forecast::default()),
         network_lease: None,
         away: None,
+        stopped_by_evacuation: Vec::new(),
     };
     Member {
         status,
         listed: Some("Online"),
         proof: None,
         is_locked: false,
+        has_failed: false,
         has_node: true,
         former_node: None,
         double_run: None,
@@ -133,6 +140,29 @@ fn staying(name: &str, location: &str, reason: &str) -> InstanceStatus {
     }
 }
 
+/// A call has the table's remedy or one of its commands, unless its advice depends on the case.
+fn assert_shows_remedy(finding: &apelora_api::Finding) {
+    use apelora_api::FindingCode as Code;
+    let Ok(code) = finding.code.parse::<Code>() else { return };
+    let text = format!("{} {}", finding.sentence, finding.command.as_deref().unwrap_or_default());
+    let mut commands = code.kind().remedy.split('`').skip(1).step_by(2);
+    let special_advice = match code {
+        Code::ProvenOff => "repair it and switch it on",
+        Code::UnmanagedNic => "cluster.evacuate=migrate",
+        Code::BypassesValve => "Give the server a BMC that works",
+        Code::NotJoined => "apelora host rename",
+        Code::NoShutdownLock => "systemctl enable --now apelora-shutdown",
+        Code::SuccessorLacksCluster | Code::BmcUnusable => "apelora setup",
+        // The worker or the certificate's purpose gives the advice.
+        Code::RosterUnusable | Code::CertificateEnds => return,
+        _ => code.kind().remedy,
+    };
+    let is_shown = text.contains(code.kind().remedy)
+        || text.contains(special_advice)
+        || commands.any(|command| text.contains(command.split(char::is_uppercase).next().unwrap()));
+    assert!(is_shown, "{code:?} lacks its remedy: {text}");
+}
+
 impl Cluster {
     fn new() -> Self {
         Self {
@@ -144,6 +174,8 @@ impl Cluster {
             roster_problem: None,
             layout: Layout::default(),
             product: Product::Incus,
+            problem: None,
+            is_after_gap: false,
         }
     }
 
@@ -193,6 +225,7 @@ impl Cluster {
             proof: member.proof,
             is_locked: member.is_locked,
             double_run: member.double_run.as_ref(),
+            has_failed: member.has_failed,
             is_overdue: false,
             node: member.has_node.then(|| member.status.member.as_str()),
             former_node: member.former_node,
@@ -203,13 +236,14 @@ impl Cluster {
                 worker: self.workers.first(),
                 refuses_certificate: false,
                 responders: [None; 2],
-                problem: None,
+                problem: self.problem.map(|text| (text, std::time::Duration::from_secs(60))),
                 map: &map,
                 lease_problems: &self.lease_problems,
                 roster_problem: self.roster_problem,
                 layout: &self.layout,
                 product: self.product,
             })),
+            is_after_gap: self.is_after_gap,
             servers: servers.collect(),
             workers: self.workers.iter().collect(),
             failing_targets: self.failing_targets.clone(),
@@ -222,7 +256,9 @@ impl Cluster {
     }
 
     fn verdict(&self) -> Status {
-        self.judge(None, verdict)
+        let status = self.judge(None, verdict);
+        status.findings.iter().filter(|finding| finding.needs_person).for_each(assert_shows_remedy);
+        status
     }
 
     /// Returns each finding as its code and its members.
@@ -440,6 +476,26 @@ fn a_server_that_is_just_coming_back_wakes_nobody() {
 }
 
 #[test]
+fn a_reading_that_is_missing_after_an_outage_is_no_obstacle_yet() {
+    for (is_after_gap, headline) in
+        [(true, "s3 is silent."), (false, "s3 is silent and cannot be switched off.")]
+    {
+        let mut cluster = Cluster { is_after_gap, ..Cluster::new() };
+        let s3 = &mut cluster.fail("s3", MemberState::Silent, false).status;
+        s3.condition.as_mut().unwrap().reason = Some("view_disagrees".to_owned());
+        cluster.assert(2, false, headline);
+    }
+}
+
+#[test]
+fn an_old_reading_of_the_targets_shows_no_lack_of_room() {
+    let mut cluster = Cluster::new();
+    cluster.member("s3").status.instances.push(staying("db", "s3", "no_room"));
+    cluster.member("s3").status.forecast.as_mut().unwrap().doubts.push("not_listed_yet".into());
+    assert_eq!(cluster.findings(), ["not_listed_yet s3"]);
+}
+
+#[test]
 fn a_locked_server_that_reboots_is_planned_work_until_it_takes_too_long() {
     let mut cluster = Cluster::new();
     let s2 = cluster.fail("s2", MemberState::Locked, false);
@@ -448,7 +504,7 @@ fn a_locked_server_that_reboots_is_planned_work_until_it_takes_too_long() {
     cluster.assert(1, false, "0 of 4 servers are protected. s2 is in planned work. web is down meanwhile.");
     assert!(cluster.verdict().findings[0].sentence.ends_with("does not answer. web is down meanwhile."));
     cluster.member("s2").status.condition = condition(MemberState::Locked, true);
-    cluster.assert(2, true, "s2 is silent, and a power lock keeps it on. web is down. You are needed.");
+    cluster.assert(2, true, "s2 is silent and locked. web is down. You are needed.");
 }
 
 #[test]

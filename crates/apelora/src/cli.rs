@@ -32,7 +32,7 @@ pub(crate) use demo::{DemoArgs, DemoCommand, DemoMemberArgs};
 pub(crate) use flags::Flags;
 pub(crate) use galera::GaleraCommand;
 pub(crate) use hosts::{ConfigCommand, HostCommand, HttpsCommand};
-pub(crate) use incident::{AvailabilityArgs, IncidentCommand, IncidentFormat};
+pub(crate) use incident::{AvailabilityArgs, AvailabilityFormat, IncidentCommand, IncidentFormat};
 pub(crate) use member::{
     BmcCommand, BmcTrustArgs, ConfirmOffArgs, DismissArgs, EndBootArgs, FenceExplainArgs, FenceWorldArgs,
     MemberCommand, MemberShowArgs, MoveBackArgs, SettingsCommand, ShutdownLockArgs, WorkCommand,
@@ -70,7 +70,8 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Say whether anything is down, which servers are protected, and what to do.
     ///
-    /// Exit codes: 0 protected, 1 at risk, 2 something is down or a person is needed, 3 it cannot tell.
+    /// Exit codes: 0 protected, 1 at risk, 2 something is down or nobody watches, 3 it cannot tell. A risk may need a
+    /// person too.
     Status(StatusArgs),
     /// End the dry run: from now on, switch failed servers off and restart their instances.
     ///

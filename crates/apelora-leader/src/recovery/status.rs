@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
 use apelora_fencing::foreign_text::shell_quote;
 use apelora_fencing::recovery::{InstanceId, RecoveryRow, RestartStep};
-use apelora_fencing::restart_plan::{PlanKind, Request, RestartPlan, StayReason};
+use apelora_fencing::restart_plan::{Instance, PlanKind, Request, RestartPlan, StayReason};
 use apelora_fencing::status::InstanceStatus;
 use apelora_fencing::stored_rows::MemberRow;
 use apelora_fencing::wait::Wait;
@@ -68,6 +69,29 @@ impl Recovery {
             self.describe_activity((now, supervisor), (member, autostart_time), id, status);
         }
         statuses.into_values().collect()
+    }
+
+    /// Names the instances that the evacuation of `member` has stopped. Incus keeps their last power state.
+    pub(crate) fn stopped_by_evacuation(&self, supervisor: &Supervisor, member: &MemberName) -> Vec<String> {
+        if supervisor.member(member).status() != Some(&ListedStatus::Moved(EvacuationStatus::Evacuated)) {
+            return Vec::new();
+        }
+        let own = self.inventory.on_member(member).filter_map(|(_, entry)| entry.settings.as_deref());
+        own.filter(|it| it.was_running && !it.is_running)
+            .map(|it| InstanceId::label(&it.project, &it.name))
+            .collect()
+    }
+
+    /// Names the instances that could return to `member` only through a final stop.
+    pub(crate) fn staying_away(&self, member: &MemberName) -> Vec<String> {
+        let away = self.instances_away(member).into_iter();
+        let away: Vec<&Instance> =
+            away.filter_map(|id| self.inventory.entry(id)?.settings.as_deref()).collect();
+        let must_run = |it: &Instance| it.is_running && it.is_stop_final;
+        let is_tied =
+            |it: &Instance| away.iter().any(|other| must_run(other) && other.shares_volume_with(it));
+        let staying = away.iter().filter(|it| must_run(it) || is_tied(it));
+        staying.map(|it| InstanceId::label(&it.project, &it.name)).collect()
     }
 
     /// Describes what would happen to the instances on `member` if it were proven off now.

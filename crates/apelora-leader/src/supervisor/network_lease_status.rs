@@ -15,12 +15,13 @@ use crate::supervisor::Supervisor;
 const AGENT_TOLERANCE: Duration = Duration::from_secs(30);
 
 impl Supervisor {
-    /// Records when each silent agent stopped answering.
+    /// Records when each silent agent stopped answering, and what it last reported.
     pub(super) fn remember_silent_agents(&mut self, began: BootTime, round: &Round) {
         for (name, report) in round.members() {
             if let Some(tracked) = self.tracker.members.get_mut(&MemberName::from(name)) {
                 let since = tracked.agent_silent_since.unwrap_or(began);
                 tracked.agent_silent_since = report.is_none().then_some(since);
+                tracked.last_valve = report.map(|report| report.valve).or(tracked.last_valve);
             }
         }
     }
@@ -59,8 +60,10 @@ impl Supervisor {
         };
         let has_no_valve = report.is_some_and(Report::stays_released);
         let unheard = round.into_iter().flat_map(|round| round.unheard_by(name)).map(MemberName::from);
+        let last_valve = self.tracker.members.get(member).and_then(|tracked| tracked.last_valve);
         Some(NetworkLeaseStatus {
             valve: report.map(|report| OpenEnum::Known(report.valve)),
+            last_valve: last_valve.filter(|_| report.is_none()).map(OpenEnum::Known),
             is_released: round.is_some_and(|round| !round.has(name))
                 || (has_no_valve && self.wish(now, member) != Some(Ok(()))),
             unarmed: unarmed.map(OpenEnum::Known),

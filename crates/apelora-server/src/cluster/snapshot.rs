@@ -11,6 +11,7 @@ use apelora_api::{HoldSummary, Leader, LeaderState, NetworkLease, OpenEnum, Unar
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::dry_run;
 use apelora_fencing::ids::{HolderId, MemberName};
+use apelora_fencing::outage::OutageTracker;
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::status::{MappedStatus, MemberStatus, PassStatus, StatusDocument, ValueSource};
 use apelora_fencing::time::format_duration;
@@ -44,6 +45,8 @@ pub(crate) struct ClusterSnapshot {
     /// The power-off in progress.
     open: Option<FenceRecord>,
     lease: LeaseState,
+    /// The outages that have not ended.
+    pub(super) outages: OutageTracker,
     /// The reports of the workers that run.
     workers: Vec<(HolderId, WorkerReport)>,
     targets: Vec<StoredTarget>,
@@ -70,6 +73,7 @@ impl App {
     pub(crate) async fn snapshot(&self) -> Result<ClusterSnapshot, ApiError> {
         let store = self.store();
         let row = store.leader_status().await.map_err(store_error)?;
+        let outages = store.open_outages().await.map_err(store_error)?.tracker;
         let lease = store.lease().await.map_err(store_error)?;
         let open = RecordQuery { open: true, limit: 1, ..RecordQuery::default() };
         let open = store.fence_records(&open).await.map_err(store_error)?.pop();
@@ -98,6 +102,7 @@ impl App {
         let holds = if has_cluster { None } else { Some(self.hold_summary().await?) };
         Ok(ClusterSnapshot {
             holds,
+            outages,
             now,
             nodes,
             workers,
@@ -153,6 +158,7 @@ impl ClusterSnapshot {
             parse_error,
             has_majority: true,
             holds: None,
+            outages: OutageTracker::default(),
             doubtful_settings: Vec::new(),
             upkeep: Upkeep::default(),
         }

@@ -75,6 +75,7 @@ impl ClusterSnapshot {
         let names = self.member_names();
         judge(&Facts {
             watch: self.watch(),
+            is_after_gap: self.outages.has_just_resumed(),
             servers: names.iter().map(|name| self.server(name)).collect(),
             workers: self.workers().collect(),
             shared: self.shared(),
@@ -126,6 +127,7 @@ impl ClusterSnapshot {
             network_lease: self.network_lease(name),
             proof: self.proof_kind(name),
             is_locked: self.stored_member(name).is_some_and(|stored| stored.row.is_locked()),
+            has_failed: self.outages.has_failed(name),
             double_run: self.stored_member(name).and_then(|stored| stored.row.double_run.as_ref()),
             is_overdue: self.power_locks(name).iter().any(|lock| self.is_overdue(lock)),
             // A tenant can choose a node's name, and commands in findings are not escaped.

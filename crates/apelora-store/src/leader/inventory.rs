@@ -37,6 +37,7 @@ fn instance_json(instance: &Instance) -> Value {
         "hugepages": instance.hugepages,
         "delay": instance.delay.as_secs(),
         "stateful": instance.stateful,
+        "is_stop_final": instance.is_stop_final,
         "group": instance.group,
         "placement_group": instance.placement_group.as_ref().map(|group| &group.id),
         "placement_rule": instance.placement_group.as_ref().map(|group| <&str>::from(group.rule)),
@@ -73,6 +74,7 @@ fn parse_instance(member: &MemberName, value: &Value) -> Option<Instance> {
         hugepages: value["hugepages"].as_bool().unwrap_or(false),
         delay: Duration::from_secs(value["delay"].as_u64().unwrap_or(0)),
         stateful: value["stateful"].as_bool().unwrap_or(false),
+        is_stop_final: value["is_stop_final"].as_bool().unwrap_or(false),
         group: value["group"].as_str().map(str::to_owned),
         placement_group: value["placement_group"].as_str().map(|id| PlacementGroup {
             id: id.to_owned(),

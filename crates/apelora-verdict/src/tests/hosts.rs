@@ -68,7 +68,7 @@ fn a_host_that_lacks_the_configuration_is_named_once_it_has_had_time() {
     cluster.assert(1, true, "4 of 4 servers are protected. The hosts' configurations may differ.");
     assert_eq!(
         cluster.verdict().findings[0].sentence,
-        "s2 uses version 6 of the configuration, and 7 counts. It says: No space left."
+        "s2 uses version 6 of the configuration, and 7 counts. It says: No space left. See `journalctl -u apelora-agent` there."
     );
 
     let mut cluster = sharing(4);
@@ -119,4 +119,25 @@ fn a_renamed_member_is_advised_to_rename_its_host() {
     assert_eq!(cluster.verdict().findings[0].command.as_deref(), Some("apelora host rename m4 s4"));
     cluster.reported("m4").age = Duration::from_secs(600);
     assert_eq!(cluster.verdict().findings[0].command.as_deref(), Some("apelora host add s4"));
+}
+
+#[test]
+fn reports_that_an_outage_has_interrupted_need_a_person_only_if_they_stay_away() {
+    let faults: [fn(&mut Cluster); 4] = [
+        |it| it.reported("s4").age = Duration::from_secs(200),
+        |it| it.workers.truncate(1),
+        |it| it.workers[1].reads_cluster = false,
+        |it| it.workers.iter_mut().for_each(|worker| worker.database_copies = 2),
+    ];
+    for (fault, is_after_gap) in faults.into_iter().flat_map(|fault| [(fault, true), (fault, false)]) {
+        let mut cluster = Cluster { is_after_gap, ..sharing(4) };
+        fault(&mut cluster);
+        let status = cluster.verdict();
+        assert_eq!(
+            (status.level(), status.needs_person),
+            (Level::AtRisk, !is_after_gap),
+            "{:?}",
+            status.findings
+        );
+    }
 }

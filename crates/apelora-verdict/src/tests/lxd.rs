@@ -44,7 +44,8 @@ fn on_lxd_5_0_a_reboot_does_not_end_the_doubt_about_a_second_copy() {
 #[test]
 fn on_lxd_5_0_instances_return_by_hand() {
     let mut cluster = lxd(Product::OldLxd);
-    cluster.member("s3").status.away = Some(AwayInstances { names: vec!["db".to_owned()], is_recent: true });
+    cluster.member("s3").status.away =
+        Some(AwayInstances { names: vec!["db".to_owned()], staying: Vec::new(), is_recent: true });
     let status = cluster.verdict();
     let note = &status.findings[0];
     assert!(note.sentence.contains("`lxc move NAME --target s3`"), "{}", note.sentence);

@@ -323,3 +323,59 @@ fn a_bar_switches_nothing_off() {
     assert!(cluster.sentence("proven_off").contains("Nothing was switched off."));
     assert!(cluster.verdict().servers[2].cut_off);
 }
+
+/// The cluster does not answer, and these agents fell silent with these valves.
+fn outage(silent: &[(&str, Option<&str>)]) -> Cluster {
+    let mut cluster = Cluster { problem: Some("TLS handshake failed"), ..Cluster::armed(&NAMES) };
+    for (name, valve) in silent {
+        cluster.disarm(name, Unarmed::AgentSilent, None);
+        cluster.lease(name).last_valve = valve.map(Into::into);
+    }
+    cluster
+}
+
+#[test]
+fn the_call_about_a_silent_cluster_names_the_silent_agents_and_their_valves() {
+    let cluster = outage(&[("s2", Some("open")), ("s3", None), ("s4", Some("released"))]);
+    let headline = "The cluster does not answer, so no server is protected. The instances on s2 and s3 may be cut off. \
+                    You are needed.";
+    cluster.assert(2, true, headline);
+    let sentence = cluster.sentence("cluster_unreadable");
+    assert!(
+        sentence.starts_with("The lease agents on s2, s3 and s4 are silent too, and the one on s1 answers.")
+    );
+    assert!(sentence.contains("closes its valve within 40 s") && !sentence.contains("TLS"), "{sentence}");
+}
+
+#[test]
+fn no_valve_is_said_to_close_on_servers_that_are_released_or_answer() {
+    for (cluster, words) in [
+        (outage(&NAMES.map(|name| (name, Some("released")))), "were released, so no valve closes there"),
+        (outage(&[]), "The worker says: TLS handshake failed."),
+    ] {
+        cluster.assert(2, true, "The cluster does not answer, so no server is protected. You are needed.");
+        let sentence = cluster.sentence("cluster_unreadable");
+        assert!(sentence.contains(words) && !sentence.contains("closes its valve"), "{sentence}");
+    }
+}
+
+#[test]
+fn without_a_leader_or_a_database_the_last_report_tells_which_valves_may_close() {
+    let mut cluster = Cluster::armed(&[]);
+    cluster.disarm("s4", Unarmed::NothingToRestart, Some("released"));
+    for watch in [LeaderView::Stale(String::new()), LeaderView::Unknown(String::new())] {
+        let sentence =
+            |cluster: &Cluster| cluster.judge(Some(watch.clone()), verdict).findings.remove(0).sentence;
+        assert!(sentence(&cluster).contains("the instances on s1, s2 and s3 may be cut off"));
+        assert!(!sentence(&Cluster::new()).contains("valve"));
+    }
+}
+
+#[test]
+fn the_minute_before_a_member_arms_is_explained() {
+    for (with_bmc, code) in [(&[][..], "arming"), (&NAMES, "needs_bmc")] {
+        let mut cluster = Cluster::armed(with_bmc);
+        cluster.disarm("s1", Unarmed::Arming, Some("released"));
+        assert!(cluster.sentence(code).contains("takes a minute") && !cluster.verdict().needs_person);
+    }
+}

@@ -169,6 +169,7 @@ impl Catalog {
             was_running: config.was_running() || state == InstanceState::Running,
             is_running: state == InstanceState::Running,
             stateful: config.stateful,
+            is_stop_final: config.ephemeral || config.start_protected,
             evacuate: Evacuate::from_setting(config.evacuate.as_deref()),
             group: config.cluster_group.clone(),
             placement_group: self.placement_group(&instance.project, config)?,

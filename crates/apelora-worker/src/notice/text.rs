@@ -49,7 +49,8 @@ impl fmt::Display for Notice {
             }
             Self::GraceStarted { member, grace_period } => write!(
                 f,
-                "The cluster reports {member} as Offline; if it stays Offline for {} s, it may be switched off.",
+                "The cluster reports {member} as Offline; if it stays Offline for {} s, it may be switched off. After an \
+                 outage of the whole cluster, it can get more time.",
                 grace_period.as_secs()
             ),
             Self::PowerOffRefused { member, reasons, sentence } => {

@@ -27,10 +27,11 @@ fn item(text: &str, max_width: Option<usize>) -> String {
 ///
 /// `status` is `None` if the server is too old to give a verdict.
 pub(super) fn render(list: &Members, status: Option<&Status>, max_width: Option<usize>) -> String {
-    let title = status
-        .map_or("This server is too old to say which servers are protected.", |status| &status.headline);
-    let mut parts =
-        vec![format!("{}\n{}", hanging_indent("", title, max_width), printable(&list.leader.sentence))];
+    let title = match status {
+        Some(status) => status::opening(status, max_width),
+        None => hanging_indent("", "This server is too old to say which servers are protected.", max_width),
+    };
+    let mut parts = vec![format!("{title}\n{}", printable(&list.leader.sentence))];
     parts.extend(
         status
             .filter(|status| !status.servers.is_empty())

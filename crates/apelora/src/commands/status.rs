@@ -92,8 +92,14 @@ async fn watch(client: &Client, format: Format) -> Result<Level, CommandError> {
     }
 }
 
+/// Formats the first lines. A script gets the whole headline on one line, and a terminal a short title first.
+pub(super) fn opening(status: &Status, max_width: Option<usize>) -> String {
+    let paragraphs = if max_width.is_some() { status.opening() } else { vec![status.headline.as_str()] };
+    paragraphs.iter().map(|text| hanging_indent("", text, max_width)).collect::<Vec<_>>().join("\n\n")
+}
+
 pub(super) fn render(status: &Status, max_width: Option<usize>) -> String {
-    let mut parts = vec![hanging_indent("", &status.headline, max_width)];
+    let mut parts = vec![opening(status, max_width)];
     if !status.servers.is_empty() {
         parts.push(server_table(&status.servers, max_width));
     }
@@ -211,6 +217,26 @@ fn instance_table(list: &Instances, max_width: Option<usize>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_command_in_a_remedy_is_accepted_as_it_stands() {
+        let mut parser = <crate::cli::Cli as clap::CommandFactory>::command();
+        for code in apelora_client::api::FindingCode::ALL {
+            let remedy = code.kind().remedy_for("s1");
+            for command in remedy.split('`').skip(1).step_by(2).filter(|it| it.starts_with("apelora ")) {
+                let parsed = parser.try_get_matches_from_mut(command.split(' '));
+                parsed.unwrap_or_else(|error| panic!("{command}: {error}"));
+            }
+        }
+    }
+
+    #[test]
+    fn a_terminal_gets_the_title_first_and_a_script_the_whole_headline() {
+        let mut status = no_verdict(&CommandError::Failed("A. B. C.".to_owned()));
+        status.brief.details = Some("B. C.".to_owned());
+        assert_eq!(opening(&status, Some(80)), "There is no verdict.\n\nB. C.");
+        assert_eq!(opening(&status, None), status.headline);
+    }
 
     #[test]
     fn an_old_empty_list_is_called_old() {

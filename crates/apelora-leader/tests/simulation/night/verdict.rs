@@ -9,6 +9,18 @@ use super::site::ms;
 use super::workers::Night;
 
 impl Night {
+    /// Hands the sample of worker `w` to the stored outages, if it leads.
+    pub(super) fn store_sample(&mut self, w: usize) {
+        let (worker, now, db_now) = (&self.workers[w], self.boot(w), self.db_now());
+        if self.db_is_up()
+            && worker.epoch == self.store.lease.epoch
+            && let (Some(outages), Some(supervisor)) = (self.outages.get_mut(), &worker.supervisor)
+            && let Some(sample) = worker.recovery.sample(now, supervisor)
+        {
+            outages.advance(db_now, &sample);
+        }
+    }
+
     /// Returns the verdict that an Apelora server would give; `None` if it cannot read its database.
     ///
     /// `is_taking_over` says whether a leader has stopped only a moment ago.
@@ -16,6 +28,7 @@ impl Night {
         if !self.db_is_up() {
             return None;
         }
+        let outages = self.outages.get_or_init(Default::default);
         let with_bmc = (0..self.site.servers.len()).filter(|n| !self.site.without_bmc.contains(n));
         let mapped: Vec<_> = with_bmc.map(|n| self.site.servers[n].name.clone()).collect();
         let report = |w: usize| {
@@ -57,6 +70,7 @@ impl Night {
                 proof: stored.members.get(&status.member).and_then(|row| Some(row.valid_proof()?.kind)),
                 is_locked: stored.members.get(&status.member).is_some_and(MemberColumns::is_locked),
                 double_run: stored.members.get(&status.member).and_then(|row| row.double_run.as_ref()),
+                has_failed: outages.has_failed(&status.member),
                 is_overdue: false,
                 node: Some("node"),
                 former_node: None,
@@ -81,6 +95,7 @@ impl Night {
         };
         Some(verdict(&Facts {
             watch,
+            is_after_gap: outages.has_just_resumed(),
             servers: servers.collect(),
             workers: workers.iter().flatten().collect(),
             failing_targets: Vec::new(),

@@ -1,9 +1,11 @@
 //! Simulates two workers, which carry out effects with delays, outages and lost answers.
 
+use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use apelora_fencing::memory_store::MemoryStore;
+use apelora_fencing::outage::OutageTracker;
 use apelora_fencing::proof::{SendAnswer, SendPermit, SendReport};
 use apelora_fencing::write::{CommitError, Write};
 use apelora_fencing::{BootTime, Epoch, HolderId, Limits, MemberName, ReasonCode, RecordId, Ticket, Way};
@@ -109,6 +111,8 @@ pub(crate) struct Night {
     pub(crate) passes: u64,
     pub(super) guests: Guests,
     pub(super) tables: RecoveryTables,
+    /// The stored outages. To save time, they are followed only from the first verdict on.
+    pub(super) outages: OnceCell<OutageTracker>,
     pub(super) rules: InstanceRules,
     /// `None` unless it was ever switched on.
     pub(super) network_lease: Option<Box<NetworkLease>>,
@@ -170,6 +174,7 @@ impl Night {
             passes: 0,
             guests: Guests::new(&site, workload, &mut rng),
             tables: RecoveryTables::default(),
+            outages: OnceCell::new(),
             rules: InstanceRules::default(),
             network_lease: None,
             lease_rules: LeaseRules::default(),
@@ -504,6 +509,7 @@ impl Night {
                 let power_locks = locked.map(|(name, _)| (name.clone(), lock.clone())).collect();
                 self.workers[w].status.record_pass(&pass, PassNotes { power_locks, ..PassNotes::default() });
                 self.deliver(w, Event::Pass(Box::new(pass)));
+                self.store_sample(w);
                 if self.is_single_fault {
                     self.check_nobody_is_asked(w);
                 }

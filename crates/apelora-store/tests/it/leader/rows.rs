@@ -60,6 +60,7 @@ pub fn instance(name: &str, member: &str) -> Instance {
         awaits_start: true,
         delay: Duration::from_secs(7),
         stateful: true,
+        is_stop_final: true,
         group: Some("gpu".into()),
         placement_group: Some(PlacementGroup::new("default", "db", GroupRule::SpreadStrict)),
         volumes: vec!["shared/default/data".into()],
@@ -293,6 +294,7 @@ async fn refusals_checks_and_proofs_without_a_record_are_audited() {
         let refusal = AuditedRefusal {
             member: "a".into(),
             reasons: [ReasonCode::NotMinority, ReasonCode::OfflineTooShort].into(),
+            bar: Some(ReasonCode::NotArmed),
             guard_values: GuardValues { members_total: 4, members_offline: 2, ..GuardValues::default() },
         };
         let done = commit(&leader, Write::Refused(vec![refusal])).await;
@@ -301,6 +303,8 @@ async fn refusals_checks_and_proofs_without_a_record_are_audited() {
         assert_eq!(row.reason_code.as_deref(), done.audit[0].reason.map(ReasonCode::as_str));
         assert_eq!(evidence(row)["reasons"].as_array().unwrap().len(), 2);
         assert_eq!(evidence(row)["guards"]["members_offline"], 2);
+        let bar = format!("A bar of its boot is refused too. {}", ReasonCode::NotArmed.sentence());
+        assert!(row.summary.ends_with(&bar) && evidence(row)["bar_reason"] == "not_armed", "{row:?}");
 
         let check = |found| Write::Checked(vec![Check { member: "a".into(), finding: found }]);
         commit(&leader, check(CheckFinding::Good)).await;

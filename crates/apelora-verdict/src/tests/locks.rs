@@ -1,0 +1,67 @@
+//! The verdict on servers that are locked after a failure, or evacuated.
+
+use super::*;
+
+/// s2 has failed, and was then locked. `down` are its instances.
+fn locked_after_failure(state: MemberState, down: Option<InstanceStatus>) -> Cluster {
+    let mut cluster = Cluster::new();
+    let s2 = cluster.fail("s2", state, false);
+    (s2.has_failed, s2.is_locked) = (true, true);
+    s2.status.instances.extend(down.map(|it| InstanceStatus { activity: Some("down".into()), ..it }));
+    cluster
+}
+
+#[test]
+fn a_lock_does_not_turn_a_failure_into_planned_work() {
+    let mut cluster = locked_after_failure(MemberState::Locked, Some(instance("web", "s2")));
+    cluster.assert(2, false, "s2 is silent and locked. web is down.");
+    let status = cluster.verdict();
+    assert!(!status.servers[1].planned_work);
+    for words in ["still restart elsewhere", "`apelora member work stop s2 --switch-off`"] {
+        assert!(status.findings[0].sentence.contains(words), "{:?}", status.findings);
+    }
+    cluster.member("s2").status.condition = condition(MemberState::Locked, true);
+    cluster.assert(2, true, "s2 is silent and locked. web is down. You are needed.");
+}
+
+#[test]
+fn an_instance_that_waits_for_the_repair_stays_down_under_a_lock() {
+    let cluster = locked_after_failure(MemberState::ProvenOff, Some(staying("cache", "s2", "local_storage")));
+    cluster.assert(
+        2,
+        true,
+        "s2 is off. cache is down until you switch s2 on. Until then, a second failure needs you.",
+    );
+}
+
+#[test]
+fn a_repair_for_which_nothing_waits_calls_nobody() {
+    let cluster = locked_after_failure(MemberState::ProvenOff, None);
+    cluster.assert(1, false, "s2 is off. Until you switch s2 on, a second failure needs you.");
+    locked_after_failure(MemberState::Locked, None).assert(1, false, "s2 is silent and locked.");
+}
+
+#[test]
+fn instances_that_an_evacuation_has_stopped_are_named() {
+    let mut cluster = Cluster::new();
+    let s3 = cluster.member("s3");
+    (s3.listed, s3.status.condition) = (Some("Evacuated"), condition(MemberState::Evacuated, false));
+    s3.status.stopped_by_evacuation = vec!["cache".to_owned()];
+    cluster.assert(
+        1,
+        false,
+        "3 of 4 servers are protected. s3 is in planned work. The evacuation has stopped cache.",
+    );
+    assert!(cluster.verdict().findings[0].sentence.ends_with("cache is stopped until it is restored."));
+}
+
+#[test]
+fn a_lock_and_its_end_count_before_the_leader_has_seen_them() {
+    let mut cluster = locked_after_failure(MemberState::Silent, Some(instance("web", "s2")));
+    cluster.member("s2").status.condition.as_mut().unwrap().will_be_switched_off = true;
+    cluster.assert(2, false, "s2 is silent and locked. web is down.");
+    let s2 = cluster.member("s2");
+    (s2.is_locked, s2.status.condition) = (false, condition(MemberState::Locked, false));
+    cluster.assert(2, false, "s2 is silent. web is down.");
+    assert_eq!(cluster.findings()[0], "silent s2");
+}
