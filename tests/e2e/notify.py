@@ -119,7 +119,7 @@ def a_failure_in_the_demo(stack: Stack, _work: pathlib.Path) -> None:
     print(f"# the first message arrived {first.at - changed_at:.1f} s after the verdict had changed")
     summary = verified(pager.wait_for("recovery.finished"))["data"]
     equal((summary["severity"], summary["needs_person"], summary["members"]), ("critical", True, ["s3"]))
-    outcome = r"s3 is off\. .* run again\. batch is left stopped\. cache and licence are down"
+    outcome = r"s3 is off\. 2 instances are down\.\s+.* run again\. batch is left stopped\. cache and licence are down"
     assert re.search(outcome, summary["text"]), summary
 
     def since_summary(webhook: Webhook) -> list[str]:

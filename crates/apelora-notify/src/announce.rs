@@ -31,6 +31,8 @@ pub struct Listener {
 pub struct Input<'a> {
     /// The current time.
     pub now: Duration,
+    /// The time since this server last finished a round. It is long after an outage of its database.
+    pub stalled_for: Duration,
     /// The verdict.
     pub status: &'a Status,
     /// The hold events that are not yet announced, each with its time, oldest first.
@@ -125,6 +127,9 @@ pub fn announce(memory: &Memory, input: &Input<'_>) -> Announced {
             messages.push(Outgoing { to, content });
         }
     };
+    if let Some(content) = memory.verdict.resume(status, now, input.stalled_for) {
+        send(&known, false, content);
+    }
     if let Some(Update { content, is_for_all }) = memory.verdict.update(status, now) {
         send(&known, is_for_all, content);
     }

@@ -1,5 +1,6 @@
 //! A message, independent of the format in which it is sent.
 
+use apelora_fencing::outage::CLUSTER;
 use serde::{Deserialize, Serialize};
 
 /// What a message is about. The names are the `type` of signed JSON.
@@ -11,7 +12,7 @@ pub enum Topic {
     /// A failed server is proven off, and its instances were restarted as far as possible.
     #[serde(rename = "recovery.finished")]
     RecoveryFinished,
-    /// A server was proven off and is back, and no summary has reported that.
+    /// A server was proven off and is back, and no summary has reported that. Or the database was away.
     #[serde(rename = "recovery.missed")]
     RecoveryMissed,
     /// The cluster is protected again.
@@ -76,7 +77,7 @@ impl Content {
     pub fn is_about_incident(&self, member: &str, has_ended: bool) -> bool {
         let is_named = self.members.iter().any(|name| name == member);
         match self.topic {
-            Topic::VerdictChanged | Topic::Reminder => is_named && !has_ended,
+            Topic::VerdictChanged | Topic::Reminder => (is_named || member == CLUSTER) && !has_ended,
             Topic::RecoveryFinished => self.recovered.iter().any(|name| name == member) && !has_ended,
             Topic::RecoveryMissed => is_named,
             Topic::AllClear => true,

@@ -2,6 +2,7 @@
 
 mod holds_and_health;
 mod network_lease;
+mod outages;
 
 use std::time::Duration;
 
@@ -48,6 +49,7 @@ fn status(s3: MemberState, findings: &[Finding], down: &[&str]) -> Status {
         past_valve: Vec::new(),
         cut_off: false,
         away: Vec::new(),
+        stays_away: Vec::new(),
     };
     Status {
         level: OpenEnum::Known(
@@ -105,6 +107,8 @@ fn no_room(has_planned_work: bool) -> Status {
 /// An announcer with two targets: `all` gets everything, and `pager` only what needs a person.
 struct Rig {
     now: u64,
+    /// For the next round.
+    stalled_for: Duration,
     memory: String,
     writes: usize,
     listeners: Vec<Listener>,
@@ -120,6 +124,7 @@ impl Rig {
         let listener = |id: &str| Listener { id: id.to_owned(), everything: id == "all" };
         let mut rig = Self {
             now: 1_800_000_000,
+            stalled_for: Duration::ZERO,
             memory: String::new(),
             writes: 0,
             listeners: vec![listener("all"), listener("pager")],
@@ -141,6 +146,7 @@ impl Rig {
             status.headline = format!("It is {}.", self.now);
             let input = Input {
                 now: Duration::from_secs(self.now),
+                stalled_for: std::mem::take(&mut self.stalled_for),
                 status: &status,
                 hold_events: &self.events,
                 ending_windows: &self.windows,

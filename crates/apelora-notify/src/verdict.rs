@@ -27,6 +27,8 @@ const RELAPSE_WINDOW: Duration = Duration::from_secs(3_600);
 const RECOVERY_WAIT: Duration = Duration::from_secs(120);
 /// The same, if something is down until that person acts.
 const URGENT_WAIT: Duration = Duration::from_secs(20);
+/// After this long without the database, the leader's report in it is outdated.
+const STALL: Duration = Duration::from_secs(30);
 /// The time between two reminders.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(4 * 3_600);
 
@@ -51,6 +53,8 @@ pub(crate) struct VerdictMemory {
     flapping: BTreeMap<String, Flapping>,
     /// Since when each code that may pass by itself has been in the verdict.
     appeared: BTreeMap<String, Duration>,
+    /// When the database last came back after an outage.
+    resumed_at: Option<Duration>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,6 +116,24 @@ impl VerdictMemory {
         text::greeting(content, status, is_current, everything)
     }
 
+    /// Starts all waits anew if the database has just come back. Returns the message about its outage.
+    ///
+    /// If the verdict shows the members, only this server was cut off, and the others have sent the messages.
+    pub(crate) fn resume(
+        &mut self,
+        status: &Status,
+        now: Duration,
+        stalled_for: Duration,
+    ) -> Option<Content> {
+        let is_known = self.resumed_at.is_some_and(|at| now.abs_diff(at) < stalled_for);
+        if stalled_for < STALL || is_known || shows_members(status) {
+            return None;
+        }
+        self.appeared.clear();
+        (self.resumed_at, self.news_since, self.latest_since) = (Some(now), None, now);
+        Some(text::stall(status, stalled_for))
+    }
+
     /// Returns the message that is due.
     pub(crate) fn update(&mut self, status: &Status, now: Duration) -> Option<Update> {
         let lasting = self.without_young_findings(status, now);
@@ -125,7 +147,7 @@ impl VerdictMemory {
             // Nothing is known about the members for a moment, so everything stays as it was.
             return None;
         }
-        let lasting = lasting.filter(|_| shows_members(status));
+        let lasting = lasting.filter(|lasting| shows_members(lasting) == shows_members(status));
         let (status, is_held) = (lasting.as_ref().unwrap_or(status), lasting.is_some());
         let mut gist = Gist::of(status);
         let standing = gist.carry_over(&self.announced, status);
@@ -173,7 +195,11 @@ impl VerdictMemory {
         }
         let is_young = |finding: &Finding| {
             let time = Duration::from_secs(finding.passing().secs());
-            (Urgency::of(finding) != Some(Urgency::Urgent) || finding.passing() == Passing::OnRenewal)
+            // No worker could lead without the database, and the cluster may return a moment after it.
+            let has_just_resumed = self.resumed_at.is_some_and(|at| now.abs_diff(at) < time);
+            (Urgency::of(finding) != Some(Urgency::Urgent)
+                || finding.passing() == Passing::OnRenewal
+                || has_just_resumed)
                 && !self.announced.has_call(&finding.code)
                 && self.appeared.get(&finding.code).is_some_and(|since| now.abs_diff(*since) < time)
         };
@@ -199,7 +225,7 @@ impl VerdictMemory {
             if concern.is_double_run() {
                 return !self.announced.concerns.contains(concern);
             }
-            !self.reported.contains(concern)
+            (!self.reported.contains(concern) || self.announced.understates(concern))
                 && !is_called_to(&concern.member)
                 && match concern.urgency {
                     Urgency::Passing => self.reported.is_empty(),

@@ -176,6 +176,14 @@ impl Gist {
         self.concerns.iter().filter(|concern| concern.urgency.needs_person())
     }
 
+    /// Whether people who last heard this verdict would take the emergency `concern` for over.
+    pub(super) fn understates(&self, concern: &Concern) -> bool {
+        let mut emergencies = self.concerns.iter().filter(|it| it.urgency == Urgency::Urgent);
+        // A call to one member does not cover the loss of the whole cluster.
+        concern.urgency == Urgency::Urgent
+            && !emergencies.any(|it| is_missing_view(&it.code) || !is_missing_view(&concern.code))
+    }
+
     /// Whether a person is called to a finding with this code.
     pub(super) fn has_call(&self, code: &str) -> bool {
         self.for_person().any(|concern| concern.code == code)

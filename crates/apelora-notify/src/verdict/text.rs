@@ -1,8 +1,10 @@
 //! The words of messages about the verdict.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use apelora_api::{Finding, Level, Status};
+use apelora_fencing::time::format_duration;
 
 use super::gist::{Concern, Urgency};
 use crate::message::{Content, Severity, Topic, list};
@@ -56,7 +58,7 @@ pub(super) fn describe(
     };
     let title = if topic == Topic::Reminder { format!("Reminder. {title}") } else { title };
 
-    let mut lines = vec![status.headline.clone()];
+    let mut lines: Vec<String> = status.opening().into_iter().map(str::to_owned).collect();
     let mut commands = Vec::new();
     for (Finding { sentence, command, .. }, _) in findings.iter().take(FINDINGS_MAX) {
         // The headline may consist of the most urgent finding.
@@ -95,6 +97,25 @@ pub(super) fn describe(
     let needs_person = status.needs_person || !standing.is_empty();
     let recovered = newly_off.iter().map(ToString::to_string).collect();
     Content { severity, needs_person, members, recovered, commands, ..Content::new(topic, &title, lines) }
+}
+
+/// Describes an outage of the database that has lasted for `time`, and has just ended.
+pub(super) fn stall(status: &Status, time: Duration) -> Content {
+    let (time, command) = (format_duration(Duration::from_secs(time.as_secs())), "apelora incident list");
+    let has_lease = status.servers.iter().any(|server| server.network_lease.is_some());
+    let valves = "If the servers' network failed, armed servers may have closed their valves and cut off their instances.";
+    let lines = [
+        Some(format!(
+            "Apelora could not use its database for {time}, so it watched nothing and sent no message."
+        )),
+        has_lease.then(|| valves.to_owned()),
+        Some(format!("Another message follows if something stays wrong. Next: `{command}`")),
+    ];
+    Content {
+        severity: Severity::Warning,
+        commands: vec![command.to_owned()],
+        ..Content::new(Topic::RecoveryMissed, &format!("Not watched for {time}"), lines.into_iter().flatten())
+    }
 }
 
 /// Returns the commands that stand between backticks in `line`.

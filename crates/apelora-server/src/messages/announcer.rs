@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use apelora_api::Status;
+use apelora_fencing::outage::CLUSTER;
 use apelora_incidents::failures;
 use apelora_notify::{
     HOLD_BATCH, Input, Listener, Memory, Message, Outgoing, PROOF_BATCH, Proof, RunningWindow, WINDOW_WARNING,
@@ -11,6 +12,7 @@ use apelora_pages::Section;
 use apelora_store::{
     Announcement, AnnouncerState, EntryWithNode, OpenOutages, ProofQuery, QueuedMessage, StoreError,
 };
+use tokio::time::Instant;
 
 use super::{RoundError, is_heartbeat, message_id};
 use crate::app::App;
@@ -30,7 +32,13 @@ struct RecentIncident {
 }
 
 /// Queues the messages that are due. Returns the verdict.
-pub(super) async fn announce(app: &App, link: Option<&str>) -> Result<Status, RoundError> {
+///
+/// `worked_at` is the end of the latest round without an error.
+pub(super) async fn announce(
+    app: &App,
+    link: Option<&str>,
+    worked_at: Instant,
+) -> Result<Status, RoundError> {
     // The memory is read first. If the decision is stored, its facts are therefore newer than the memory's.
     let AnnouncerState { now, version, memory, hold_events } =
         app.store().announcer_state(HOLD_BATCH).await?;
@@ -60,6 +68,7 @@ pub(super) async fn announce(app: &App, link: Option<&str>) -> Result<Status, Ro
     let memory = Memory::from_json(&memory);
     let input = Input {
         now,
+        stalled_for: worked_at.elapsed(),
         status: &status,
         hold_events: &events,
         ending_windows: &windows,
@@ -113,7 +122,14 @@ async fn incidents_for_links(app: &App) -> Vec<RecentIncident> {
 /// Returns the incidents that are beginning, last or have just ended.
 async fn recent_incidents(app: &App) -> Result<Vec<RecentIncident>, StoreError> {
     let OpenOutages { now, tracker } = app.store().open_outages().await?;
-    let ended = app.store().ended_incidents(None, now.saturating_sub(AFTERMATH_SECS)).await?;
+    let since = now.saturating_sub(AFTERMATH_SECS);
+    let clusters = app.store().cluster_outages(since).await?;
+    let mut ended = app.store().ended_incidents(None, since).await?;
+    // These are only parts of the cluster's incident.
+    ended.retain(|outage| {
+        !(outage.server.as_ref().is_some_and(|it| it.is_found_later)
+            && clusters.iter().any(|it| it.includes(outage)))
+    });
     let recent = |(noticed_at, member): (u64, &str), has_ended| RecentIncident {
         id: apelora_incidents::id(noticed_at, member),
         member: member.to_owned(),
@@ -124,6 +140,8 @@ async fn recent_incidents(app: &App) -> Result<Vec<RecentIncident>, StoreError> 
         tracker.doubts.iter().filter(|(_, doubt)| !doubt.is_planned && doubt.since + DOUBT_SECS >= now);
     let mut all: Vec<_> =
         doubts.map(|(member, doubt)| recent((doubt.since, member.as_str()), false)).collect();
+    all.extend(tracker.unanswered_since().map(|from| recent((from, CLUSTER), false)));
+    all.extend(clusters.iter().map(|it| recent((it.from, CLUSTER), true)));
     for (outages, has_ended) in [(tracker.open, false), (ended, true)] {
         all.extend(failures(outages, Vec::new()).iter().map(|failure| recent(failure.key(), has_ended)));
     }

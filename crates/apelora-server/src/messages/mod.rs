@@ -12,6 +12,7 @@ use std::time::Duration;
 use apelora_api::TargetKind;
 use apelora_store::{StoreError, StoredTarget, TargetSettings};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::app::App;
@@ -37,26 +38,34 @@ enum RoundError {
 pub(crate) async fn run(app: &Arc<App>, public_endpoint: Option<&str>) {
     let link = public_endpoint.map(|url| format!("{url}/ui/"));
     let mut deliveries = JoinSet::new();
-    let mut is_stalled = false;
+    let (mut is_stalled, mut worked_at) = (false, Instant::now());
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         while deliveries.try_join_next().is_some() {}
-        let result = round(app, link.as_deref(), &mut deliveries).await;
+        let result = round(app, link.as_deref(), worked_at, &mut deliveries).await;
         match &result {
             Err(error) if !is_stalled => warn!(?error, "no messages are sent until the database answers"),
             Ok(()) if is_stalled => info!("messages are sent again"),
             _ => {}
         }
         is_stalled = result.is_err();
+        if !is_stalled {
+            worked_at = Instant::now();
+        }
     }
 }
 
-async fn round(app: &Arc<App>, link: Option<&str>, deliveries: &mut JoinSet<()>) -> Result<(), RoundError> {
+async fn round(
+    app: &Arc<App>,
+    link: Option<&str>,
+    worked_at: Instant,
+    deliveries: &mut JoinSet<()>,
+) -> Result<(), RoundError> {
     if app.store().targets().await?.is_empty() {
         return Ok(());
     }
     // What is in the outbox goes out even if nothing new can be announced.
-    let status = announcer::announce(app, link).await;
+    let status = announcer::announce(app, link, worked_at).await;
     let targets = app.store().targets().await?;
     let failing: Vec<bool> =
         targets.iter().filter(|t| !is_heartbeat(t)).map(|target| target.failing).collect();
