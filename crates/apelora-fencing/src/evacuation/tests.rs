@@ -89,7 +89,7 @@ fn targets_follow_the_rules_of_the_scheduler() {
     assert_eq!(fate(|it| it.instance.architecture = "aarch64".to_owned()), Fate::NoTarget);
     assert_eq!(fate(|it| it.instance.group = Some("gpu".to_owned())), Fate::NoTarget);
     let mut spread = survey(|it| {
-        it.instance.placement_group = Some(PlacementGroup::new("shop", "g", GroupRule::SpreadStrict))
+        it.instance.placement_group = Some(PlacementGroup::new("shop", "g", GroupRule::SpreadStrict));
     });
     let twin = Evacuee { location: "s1".into(), ..spread.instances[&web()].clone() };
     spread.instances.insert(InstanceId::new("shop", "twin"), twin);
@@ -130,7 +130,7 @@ fn the_result_comes_from_both_readings() {
 fn a_restore_endangers_only_the_ephemeral_instances_that_it_moves() {
     let on = |member: &str, origin: &str| {
         survey(|it| {
-            (it.instance.member, it.origin, it.is_ephemeral) = (member.into(), Some(origin.into()), true)
+            (it.instance.member, it.origin, it.is_ephemeral) = (member.into(), Some(origin.into()), true);
         })
     };
     assert_eq!(on("s1", "s3").endangered_by_restore(), [&web()]);

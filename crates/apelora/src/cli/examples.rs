@@ -1,6 +1,7 @@
 //! The examples at the end of each help screen.
 
-#[cfg(all(test, feature = "demo"))]
+#[cfg(test)]
+#[cfg(feature = "demo")]
 mod advice;
 
 /// Maximum number of examples on the help screen of a group of commands.

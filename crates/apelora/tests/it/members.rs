@@ -106,6 +106,7 @@ fn report(age: Duration) -> StatusDocument {
     }];
     for (member, facts) in members.iter_mut().zip(&world.members) {
         let situation = Situation {
+            has_storage_lease: false,
             product: apelora_fencing::Product::Incus,
             world: &world,
             facts,
