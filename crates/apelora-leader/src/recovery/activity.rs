@@ -155,7 +155,13 @@ impl Recovery {
             let may_have_failed = entry.sighting.as_ref().is_some_and(|seen| seen.may_be_cleanup)
                 && (entry.is_start_in_doubt() || self.awaited_restart(id).is_some());
             let state = match self.activity(supervisor, id, (entry, member)) {
-                Activity::Running if may_have_failed => RunState::Waiting,
+                // That list is from before a boot which no pass has seen.
+                Activity::Running if entry.seen_running_at < supervisor.member(member).booted_at() => {
+                    RunState::Unseen
+                }
+                Activity::Running if may_have_failed => {
+                    RunState::Starting(entry.running_since.map(age).unwrap_or_default())
+                }
                 Activity::Running => RunState::Running(entry.running_since.map(age).unwrap_or_default()),
                 // This includes an instance that an evacuation has stopped.
                 _ if entry.unwanted_stop().is_some() => RunState::Interrupted(entry.seen_running_at.map(age)),

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::{ListedMember, ListedStatus, SignOfLife};
+use apelora_fencing::outage::ValveSample;
 use apelora_fencing::proof_kind::NetworkLeaseRule;
 use apelora_fencing::storage_lease::RecordedLease;
 use apelora_fencing::stored_rows::{MemberRow, ProofRow};
 use apelora_fencing::{BootTime, Incarnation, MemberName};
-use apelora_lease::Standing;
+use apelora_lease::{Standing, Valve};
 
 use crate::member_tracker::TrackedMember;
 use crate::situation::Absence;
@@ -164,6 +165,21 @@ impl<'a> MemberView<'a> {
             &self.supervisor.stored()?.own_storage_leases(self.name),
         )?;
         self.supervisor.decided_at()
+    }
+
+    /// What its agent has reported about its valve in a recent round.
+    pub(crate) fn valve(self, now: BootTime) -> Option<ValveSample> {
+        let ((began, round), name) = (self.supervisor.agents.round(now)?, self.name.as_str());
+        let report = round.report(name)?;
+        Some(match report.valve {
+            Valve::Closed => ValveSample::Closed,
+            // A barred valve never opens, and the incident has the bar.
+            Valve::Barred => return None,
+            _ => ValveSample::Open {
+                closure: round.closure(name),
+                clock: report.quote.at.saturating_add(now.since(began)),
+            },
+        })
     }
 
     /// When the latest round began, if that has found it cut off.

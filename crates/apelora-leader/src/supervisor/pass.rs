@@ -382,6 +382,7 @@ impl Supervisor {
                 self.writes.pending.refusals.push(AuditedRefusal {
                     member: facts.name.clone(),
                     reasons,
+                    bar: verdict.network_lease.and_then(|_| verdict.bar_refusals().next()),
                     guard_values,
                 });
             }

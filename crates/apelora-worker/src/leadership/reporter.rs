@@ -68,7 +68,7 @@ impl Reporter {
         status.layout = context.cluster.layout();
         context.metrics.set_valves(&status.members);
         for member in &mut status.members {
-            member.health = context.hardware_health.get(&member.member).map(OpenEnum::Known);
+            member.health = context.hardware_health.current(member).map(OpenEnum::Known);
             // Until the restarts are loaded, a member that is off seems to have none.
             let is_known =
                 |condition: &&Condition| recovery.is_loaded() || condition.state != MemberState::ProvenOff;
@@ -396,5 +396,5 @@ fn report_refusal(context: &WorkerContext, supervisor: &Supervisor, refusal: &Au
         (None, None) => return,
     };
     let (member, reasons) = (refusal.member.clone(), refusal.reasons.iter().copied().collect());
-    context.notices.send(Notice::PowerOffRefused { member, reasons, sentence });
+    context.notices.send(Notice::PowerOffRefused { member, reasons, sentence: refusal.with_bar(sentence) });
 }
