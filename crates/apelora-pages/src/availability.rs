@@ -10,7 +10,7 @@ use crate::form::Form;
 use crate::headline::Headline;
 use crate::incidents::{self, AVAILABILITY_URL};
 use crate::layout::{Section, Viewer};
-use crate::member_state::{Tone, badge};
+use crate::member_state::Tone;
 use crate::pager::Pager;
 use crate::text::{query_string, user_text};
 use crate::time_format::PageTime;
@@ -70,7 +70,7 @@ fn headline(clock: PageTime, all: &Availability, days: u16) -> Headline {
     let WatchedPeriod { watched_secs, not_watched_secs, unknown_secs, .. } = *period;
     Headline::new(tone(all, period), availability_sentences(all, period)).with_rest(html! {
         p #watched {
-            "Of the last " (days) " days, it watched " (format_downtime(watched_secs))
+            "Of the last " (days) " days, Apelora watched " (format_downtime(watched_secs))
             @if not_watched_secs > 0 { ", and was " b { "not watching for " (format_downtime(not_watched_secs)) } }
             "."
             @if unknown_secs > 0 { " Nothing is known about the time before " (clock.date_and_time(since)) "." }
@@ -94,11 +94,10 @@ fn tone(all: &Availability, period: &WatchedPeriod) -> Tone {
 }
 
 fn table(kind: &str, rows: &[Row<'_>]) -> Markup {
-    let time =
-        |secs| html! { @if secs == 0 { span.quiet { "none seen" } } @else { (format_downtime(secs)) } };
+    let time = |secs| html! { @if secs == 0 { span.quiet title="None is known" { "–" } } @else { (format_downtime(secs)) } };
     html! {
         table.availability {
-            thead { tr { th { (kind) } th { "Unplanned" } th { "Planned" } th { "Times down" } } }
+            thead { tr { th { (kind) } th { "Unplanned" } th { "Planned" } th { "Times" } } }
             tbody {
                 @for (one @ Downtimes { project, name, .. }, downtime) in rows {
                     tr {
@@ -107,7 +106,7 @@ fn table(kind: &str, rows: &[Row<'_>]) -> Markup {
                                 Some(project) => (user_text(&InstanceId::label(project, name))),
                                 None => a href=(incidents::list_url(name, "")) { (name) },
                             }
-                            @if let Some(label) = one.still_label() { " " (badge(Tone::Wait, label)) }
+                            @if let Some(label) = one.still_label() { br; b { (label) } }
                         }
                         td { (time(downtime.unplanned_secs)) }
                         td { (time(downtime.planned_secs)) }

@@ -116,8 +116,13 @@ impl Hindsight {
         let earliest = open_at.saturating_sub(apelora_lease::QUOTE_VALID.as_secs());
         let valve = match closure.filter(|it| Some(key(*it)) != known) {
             Some(Closure { number, from, until }) => {
-                let has_missed_one = number != 1 && known.is_none_or(|(last, _)| number != last + 1);
-                let from = if has_missed_one { earliest } else { time.start(clock.saturating_sub(from)) };
+                let from = time.start(clock.saturating_sub(from));
+                let has_missed_one = match number {
+                    // An agent that was unheard through a gap and beyond may have restarted, and counts anew.
+                    1 => last_gap.is_some_and(|gap| open_at <= gap.from && gap.until <= from),
+                    _ => known.is_none_or(|(last, _)| number != last + 1),
+                };
+                let from = if has_missed_one { earliest } else { from };
                 ClosedValve { from: from.max(earliest), until: time.end(clock.saturating_sub(until)) }
             }
             // An older or restarted agent remembers nothing.

@@ -246,7 +246,11 @@ fn each_closed_valve_is_downtime_even_if_nobody_watched() {
                 possible.iter().any(|time| time.start <= at + NOTICE_TIME && at <= time.end + EXCESS_MAX)
             };
             let is_tight = (it.from..it.until().unwrap()).all(|second| is_near(second * 1_000));
-            assert!(is_tight, "seed {seed}: {it:?} is far more than {possible:?}");
+            // An agent tells only its latest closure, so two without a report between them count from the report before.
+            let is_inside =
+                |time: &&Range<u64>| (it.from..it.until().unwrap()).contains(&(time.start / 1_000));
+            let is_merged = behind_valve.get(&it.name).into_iter().flatten().filter(is_inside).count() > 1;
+            assert!(is_tight || is_merged, "seed {seed}: {it:?} is far more than {possible:?}");
             found_later += 1;
         }
         unobserved += clusters.iter().filter(|it| !it.is_observed).count();

@@ -147,3 +147,11 @@ fn a_step_of_the_clock_is_no_power_cut() {
     cluster.uptimes(90_010, Some(920));
     assert!(matches!(*cluster.events, [OutageEvent::Resumed(_)]));
 }
+
+#[test]
+fn an_agent_that_was_unheard_since_before_a_gap_may_have_forgotten_a_closure() {
+    let mut cluster = Cluster::new();
+    cluster.uptimes(1_100, None);
+    cluster.tell(1_125, 1, (1, 1_115, 1_120));
+    assert_eq!(cluster.valves(), [(995, 1_120)]);
+}
