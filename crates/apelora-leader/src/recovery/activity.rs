@@ -97,7 +97,9 @@ impl Recovery {
         let waited = now.since(stop.since.max(view.returned_at().unwrap_or_default()));
         let remedy = "Start it, or set its boot.autostart to false.";
         if stop.cause == StopCause::FailedStart {
-            let sentence = format!("It ran before, and has failed to start. Look at its log. {remedy}");
+            let sentence = format!(
+                "It ran before, and has failed to start or was stopped unnoticed. Look at its log. {remedy}"
+            );
             return Some((sentence, Wait::Instance.is_over(waited)));
         }
         // A shutdown stops the instances long before its member falls silent.
