@@ -134,12 +134,12 @@ impl Headroom<'_> {
             ),
             Self::Unlimited => {
                 "Memory does not limit any restart. Only a virtual machine that can move needs free \
-                                memory. A container starts even on a full server."
+                 memory. A container starts even on a full server."
                     .to_owned()
             }
             Self::Unknown => {
                 "The room that is left is not known: the leader has not reported the memory of every \
-                              server that can take instances."
+                 server that can take instances."
                     .to_owned()
             }
         }
