@@ -174,10 +174,14 @@ impl Round {
     /// Whether the member has fallen silent in a network that had worked for `calm`, and has worked ever since.
     ///
     /// An agent that is still heard shows nothing, because the cluster's network may have failed beside a second one.
+    /// Nor does that of a released member, which may have been stopped long before.
     pub fn has_failed_alone(&self, member: &str, calm: Duration) -> bool {
         let Some(seat) = self.seat(member) else { return false };
         let has_witnessed = |(from, (_, report)): &(usize, (&str, Option<&Report>))| {
-            report.is_some_and(|it| it.peers[*from].told_company() >= Some(it.peers[seat].promised() + calm))
+            report.is_some_and(|it| {
+                it.peers[seat].is_timed
+                    && it.peers[*from].told_company() >= Some(it.peers[seat].promised() + calm)
+            })
         };
         self.report(member).is_none()
             && self.records(member).all(|(_, record)| record.promised() >= SILENCE)

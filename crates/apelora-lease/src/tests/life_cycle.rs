@@ -465,3 +465,14 @@ fn the_agents_tell_the_failure_of_one_member_from_that_of_the_network() {
         assert_eq!(has_failed_alone(&mut cluster), is_alone, "{pause} s after an outage of {outage} s");
     }
 }
+
+#[test]
+fn the_silence_of_a_released_members_agent_shows_nothing() {
+    let mut cluster = Cluster::armed(5, 0);
+    cluster.run(70);
+    cluster.members[0].is_wished_armed = false;
+    cluster.run(20);
+    cluster.cut(|a, b| a == 0 || b == 0);
+    cluster.run(100);
+    assert!(!cluster.round(1, &Orders::default()).has_failed_alone("m0", secs(60)));
+}
