@@ -73,9 +73,17 @@ pub(crate) struct CapacityReads {
     members: Mutex<BTreeMap<MemberName, BackgroundRead<MemoryAnswer>>>,
     projects: Mutex<BackgroundRead<Vec<Project>>>,
     queue: RequestQueue<CONCURRENT_REQUESTS>,
+    failures: Mutex<u32>,
 }
 
 impl CapacityReads {
+    /// Notes the result of a reading, and returns how many have failed in a row.
+    pub(super) fn count_failures(&self, has_failed: bool) -> u32 {
+        let mut failures = lock(&self.failures);
+        *failures = if has_failed { failures.saturating_add(1) } else { 0 };
+        *failures
+    }
+
     /// Asks the members for their free memory, and returns their latest answers.
     async fn free_memory(
         &self,

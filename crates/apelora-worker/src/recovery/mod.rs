@@ -52,9 +52,15 @@ pub(crate) async fn execute(term: LeaderTerm, reads: Arc<CapacityReads>, effect:
             }),
         ),
         RecoveryEffect::ReadCapacity => {
-            RecoveryEvent::CapacityRead(capacity::read(context, &reads).await.inspect_err(|problem| {
-                debug!(target: LOG_TARGETS, problem, "the capacity of the members could not be read");
-            }))
+            let result = capacity::read(context, &reads).await;
+            let failures = reads.count_failures(result.is_err());
+            RecoveryEvent::CapacityRead(result.inspect_err(|problem| {
+// One failure is usual when a member dies. More of them hold up its power-off.
+if failures == 2 {
+warn!(target: LOG_TARGETS, problem, "the capacity of the members cannot be read; power-offs and restarts wait");
+}
+debug!(target: LOG_TARGETS, problem, "the capacity of the members could not be read");
+}))
         }
         RecoveryEffect::Locate(key) => {
             let found = incus::locate(cluster, &key.instance).await;
