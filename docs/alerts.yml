@@ -2,7 +2,8 @@
 #
 # Scrape every worker and every server, at least every 30 s. The rules are for one deployment; with several behind one
 # Prometheus, add the label that tells them apart to each `by (...)` and `on (...)`. What to do about each alert:
-# docs/runbooks/night.md. Checked by `scripts/test alerts`.
+# docs/runbooks/night.md. Checked by `scripts/test alerts`. The advice in the descriptions is that of docs/status.md and
+# docs/reasons.md, word for word.
 groups:
   - name: apelora-fencing
     rules:
@@ -31,7 +32,7 @@ groups:
           severity: warning
         annotations:
           summary: "A member of the cluster was proven off ({{ $labels.kind }})"
-          description: "Its instances start elsewhere. `apelora member list` shows which one, `apelora audit list --newest-first --limit 20` why."
+          description: "Its movable instances may now start elsewhere. `apelora member list` shows which member it is, and `apelora audit list --newest-first --limit 20` shows why."
 
       - alert: ApeloraMayRunTwice
         expr: sum(increase(apelora_recovery_may_run_twice_total[15m])) > 0
@@ -39,7 +40,7 @@ groups:
           severity: critical
         annotations:
           summary: "DANGER: an instance may run on two servers at once, which destroys its data"
-          description: "The log of the worker that leads names the member and its instances (kind may_run_twice). Switch that member off now. A stop through the cluster would end the new copy instead."
+          description: "The log of the worker that leads names the server and its instances (kind may_run_twice). A stop through the cluster would end the new copy, and leave the old one. Switch that server off now, or reboot it. If you are sure that no copy runs there: `apelora member dismiss MEMBER`."
 
       - alert: ApeloraAnotherFellSilent
         expr: sum(increase(apelora_fence_proofs_withdrawn_total{reason="another_fell_silent"}[15m])) > 0
@@ -47,7 +48,7 @@ groups:
           severity: critical
         annotations:
           summary: "Another member fell silent when one was switched off: that BMC may have switched the wrong server"
-          description: "Nothing more is restarted for it, and both BMCs are not trusted. `apelora member list` names them. Look at both servers, correct the BMC map, then `apelora bmc trust MEMBER` for both."
+          description: "Nothing more is restarted for it, and both BMCs are not trusted. `apelora member list` names them. Look at both servers. Correct the BMC map, then `apelora bmc trust MEMBER --reason TEXT` for both; if this one is off, confirm it by hand."
 
       # From the control plane, which asks the database: true whichever worker leads.
       - alert: ApeloraRestartsWait
@@ -65,7 +66,7 @@ groups:
           severity: critical
         annotations:
           summary: "A member was, or may have been, switched off, and is not proven off"
-          description: "Nothing starts elsewhere before it is proven off. See whether the server is off; if so, `apelora member confirm-off MEMBER --reason TEXT`."
+          description: "Nothing starts elsewhere before it is proven off. `apelora member list` names it. See whether the member is off; confirm it by hand if so."
 
       # From the control plane, too.
       - alert: ApeloraMemberNotProvenOff
@@ -75,7 +76,7 @@ groups:
           severity: critical
         annotations:
           summary: "A member has been Offline for over 5 minutes and is not proven off"
-          description: "Its instances do not start elsewhere. `apelora member list` names it, `apelora fence explain MEMBER` says which guard refuses and what to do."
+          description: "Its instances do not start elsewhere. `apelora member list` names it. `apelora fence explain MEMBER` says what stands in the way."
 
       # Why. Refusals are audited when they change and every ten minutes while they last.
       - alert: ApeloraFencingRefused
@@ -97,7 +98,7 @@ groups:
           severity: warning
         annotations:
           summary: "A member is Offline, and a power lock keeps it from being switched off"
-          description: "Its instances do not start elsewhere before it is proven off. `apelora member list` says who works on it: ask. If nobody does, `apelora member work stop MEMBER --switch-off --note TEXT`."
+          description: "Its instances do not start elsewhere before it is proven off. `apelora member list` says who works on it. Ask who works there. If nobody does: `apelora member work stop MEMBER --switch-off`. Another person's lock also needs `--note TEXT`."
 
       # At once: the member is switched off when its time has passed.
       - alert: ApeloraMemberStillRuns
@@ -106,7 +107,7 @@ groups:
           severity: critical
         annotations:
           summary: "A member is Offline in the cluster, but its server still runs"
-          description: "It is left on for a limited time, then switched off. `apelora member list` names it and says for how long. Look at its Incus daemon; for longer work: `apelora member work start MEMBER --reason TEXT`."
+          description: "It is left on for a limited time. `apelora member list` names it and says for how long. Look at the cluster's daemon on the member. It may be switched off when the limit has passed; for longer work: `apelora member work start MEMBER --reason TEXT`."
 
       - alert: ApeloraInstancesWaitForBoot
         expr: max(apelora_cluster_members_boot_awaited) > 0
@@ -114,7 +115,7 @@ groups:
           severity: critical
         annotations:
           summary: "Instances are down while their member may be booting"
-          description: "`apelora member list` names the member and says how long Apelora waits. If you see that it hangs: `apelora member end-boot MEMBER --reason TEXT`."
+          description: "`apelora member list` names the member and says how long Apelora waits. Wait until it is Online or its boot time has run out. If it hangs: `apelora member end-boot MEMBER --reason TEXT`."
 
       - alert: ApeloraPlannedWorkOverdue
         expr: max(apelora_cluster_members_work_overdue) > 0
@@ -122,7 +123,7 @@ groups:
           severity: warning
         annotations:
           summary: "Planned work on a member should be over, and its power is still locked"
-          description: "If it fails, it is not switched off. `apelora member list` says who works on it; `apelora member work stop MEMBER` ends the lock, `apelora member work start MEMBER --reason TEXT --until TIME` gives it more time."
+          description: "If it fails, it is not switched off. `apelora member list` says who works on it. Ask who works there. `apelora member work stop MEMBER` ends the lock, and `apelora member work start MEMBER --reason TEXT --until TIME` extends it, if its holder runs them. Others end it with `--note TEXT`."
 
       # Only the worker that leads reads BMCs; what another one remembers is old.
       - alert: ApeloraBmcCheckFailing
@@ -143,7 +144,7 @@ groups:
           severity: warning
         annotations:
           summary: "The BMC of {{ $labels.member }} has not been read for over an hour"
-          description: "Each is read at least every 15 minutes in idle time. Look at the worker's log."
+          description: "Each is read at least every 15 minutes in idle time. Look at the worker's log, and try the BMC on its host."
 
       - alert: ApeloraBmcCertificateEnds
         expr: |
@@ -154,7 +155,7 @@ groups:
           severity: warning
         annotations:
           summary: "The certificate of the BMC of {{ $labels.member }} ends within 30 days"
-          description: "Renew it. After its end, the server cannot be switched off over Redfish."
+          description: "The server cannot be switched off over Redfish after the end of that certificate. Renew it."
 
       - alert: ApeloraMemberDistrusted
         expr: max(apelora_cluster_members_distrusted) > 0
@@ -162,7 +163,7 @@ groups:
           severity: critical
         annotations:
           summary: "A member's BMC is not trusted: its behaviour contradicts what the cluster reported"
-          description: "It may be the BMC of another server. `apelora member list` names the member; correct cables, address or UUID, then `apelora bmc trust MEMBER`."
+          description: "It may be the BMC of another server. `apelora member list` names the member. Check cables, address and UUID, then `apelora bmc trust MEMBER --reason TEXT`."
 
       - alert: ApeloraOtherHardware
         expr: max(apelora_cluster_members_other_hardware) > 0
@@ -171,7 +172,7 @@ groups:
           severity: warning
         annotations:
           summary: "The BMC map names the hardware of another server for a member"
-          description: "That member is not switched off if it fails. `apelora member list` names it; `apelora bmc check` on the worker's host prints both UUIDs."
+          description: "That member is not switched off if it fails. `apelora member list` names it. Correct this member's entry in the BMC map; `apelora bmc check` prints both UUIDs. Until then nothing is sent to that BMC and its readings are ignored."
 
       - alert: ApeloraBmcMapInvalid
         expr: min by (job, instance) (apelora_fence_mapping_valid) == 0
@@ -180,7 +181,7 @@ groups:
           severity: critical
         annotations:
           summary: "The BMC map of {{ $labels.instance }} is invalid as a whole: nothing is switched off"
-          description: "`apelora settings show` and the worker's log name the entry; `apelora bmc check` shows it too."
+          description: "`apelora settings show` names the entry. Correct the entry that the worker's log names; `apelora bmc check` shows it too."
 
       - alert: ApeloraNoLeader
         expr: (max(apelora_supervisor_leader) < 1 or absent(apelora_supervisor_leader)) unless max(apelora_cluster_exists) == 0
@@ -189,7 +190,7 @@ groups:
           severity: critical
         annotations:
           summary: "No worker leads: no failed server is noticed"
-          description: "Start `apelora worker`, or look at its log: the database, or the renewal of its lease."
+          description: "The workers are stopped, or cannot renew the leader lease in the database. See `systemctl status apelora-worker`."
 
       - alert: ApeloraStatusStale
         expr: max(apelora_cluster_status_age_seconds) > 30
@@ -210,7 +211,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $value }} nodes are in service although somebody holds them"
-          description: "Another service cleared their maintenance flags, and no Apelora server sets them again. `apelora db status` names the nodes, `apelora db backfill` repairs them."
+          description: "Another service cleared their maintenance flags, and no Apelora server sets them again. `apelora db status` names the nodes, and the command that repairs them."
 
       - alert: ApeloraHoldsCleared
         expr: sum(increase(apelora_maintenance_flags_raised_total[15m])) > 20
@@ -227,7 +228,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value }} holds of operators are past their planned end"
-          description: "`apelora node maintenance list --all-nodes --overdue` names them and their authors. Ask whether the work is done."
+          description: "`apelora node maintenance list --all-nodes --overdue` names them and their authors. Ask whether the work has ended."
 
       # A legal hold is meant to last.
       - alert: ApeloraHoldForgotten

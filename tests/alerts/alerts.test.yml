@@ -91,7 +91,7 @@ tests:
           - exp_labels: {severity: warning, kind: power-off}
             exp_annotations:
               summary: "A member of the cluster was proven off (power-off)"
-              description: "Its instances start elsewhere. `apelora member list` shows which one, `apelora audit list --newest-first --limit 20` why."
+              description: "Its movable instances may now start elsewhere. `apelora member list` shows which member it is, and `apelora audit list --newest-first --limit 20` shows why."
       - {alertname: ApeloraMemberFenced, eval_time: 25m, exp_alerts: []}
       - {alertname: ApeloraPowerOffFailed, eval_time: 12m, exp_alerts: []}
       - {alertname: ApeloraMemberNotProvenOff, eval_time: 10m, exp_alerts: []}
@@ -120,7 +120,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "A member has been Offline for over 5 minutes and is not proven off"
-              description: "Its instances do not start elsewhere. `apelora member list` names it, `apelora fence explain MEMBER` says which guard refuses and what to do."
+              description: "Its instances do not start elsewhere. `apelora member list` names it. `apelora fence explain MEMBER` says what stands in the way."
       # It came back, or somebody confirmed it.
       - {alertname: ApeloraFencingRefused, eval_time: 32m, exp_alerts: []}
       - {alertname: ApeloraMemberNotProvenOff, eval_time: 32m, exp_alerts: []}
@@ -138,7 +138,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "A member is Offline in the cluster, but its server still runs"
-              description: "It is left on for a limited time, then switched off. `apelora member list` names it and says for how long. Look at its Incus daemon; for longer work: `apelora member work start MEMBER --reason TEXT`."
+              description: "It is left on for a limited time. `apelora member list` names it and says for how long. Look at the cluster's daemon on the member. It may be switched off when the limit has passed; for longer work: `apelora member work start MEMBER --reason TEXT`."
       - {alertname: ApeloraMemberStillRuns, eval_time: 6m, exp_alerts: []}
       - {alertname: ApeloraInstancesWaitForBoot, eval_time: 1m, exp_alerts: []}
       - alertname: ApeloraInstancesWaitForBoot
@@ -147,7 +147,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "Instances are down while their member may be booting"
-              description: "`apelora member list` names the member and says how long Apelora waits. If you see that it hangs: `apelora member end-boot MEMBER --reason TEXT`."
+              description: "`apelora member list` names the member and says how long Apelora waits. Wait until it is Online or its boot time has run out. If it hangs: `apelora member end-boot MEMBER --reason TEXT`."
       - {alertname: ApeloraInstancesWaitForBoot, eval_time: 6m, exp_alerts: []}
 
   - name: a member is silent while somebody works on it, and the work takes longer
@@ -165,7 +165,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "A member is Offline, and a power lock keeps it from being switched off"
-              description: "Its instances do not start elsewhere before it is proven off. `apelora member list` says who works on it: ask. If nobody does, `apelora member work stop MEMBER --switch-off --note TEXT`."
+              description: "Its instances do not start elsewhere before it is proven off. `apelora member list` says who works on it. Ask who works there. If nobody does: `apelora member work stop MEMBER --switch-off`. Another person's lock also needs `--note TEXT`."
       - {alertname: ApeloraLockedMemberOffline, eval_time: 17m, exp_alerts: []}
       - {alertname: ApeloraPlannedWorkOverdue, eval_time: 9m, exp_alerts: []}
       - alertname: ApeloraPlannedWorkOverdue
@@ -174,7 +174,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "Planned work on a member should be over, and its power is still locked"
-              description: "If it fails, it is not switched off. `apelora member list` says who works on it; `apelora member work stop MEMBER` ends the lock, `apelora member work start MEMBER --reason TEXT --until TIME` gives it more time."
+              description: "If it fails, it is not switched off. `apelora member list` says who works on it. Ask who works there. `apelora member work stop MEMBER` ends the lock, and `apelora member work start MEMBER --reason TEXT --until TIME` extends it, if its holder runs them. Others end it with `--note TEXT`."
   - name: the wrong server went off, and an instance may run twice
     interval: 30s
     input_series:
@@ -191,14 +191,14 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "Another member fell silent when one was switched off: that BMC may have switched the wrong server"
-              description: "Nothing more is restarted for it, and both BMCs are not trusted. `apelora member list` names them. Look at both servers, correct the BMC map, then `apelora bmc trust MEMBER` for both."
+              description: "Nothing more is restarted for it, and both BMCs are not trusted. `apelora member list` names them. Look at both servers. Correct the BMC map, then `apelora bmc trust MEMBER --reason TEXT` for both; if this one is off, confirm it by hand."
       - alertname: ApeloraMayRunTwice
         eval_time: 11m
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "DANGER: an instance may run on two servers at once, which destroys its data"
-              description: "The log of the worker that leads names the member and its instances (kind may_run_twice). Switch that member off now. A stop through the cluster would end the new copy instead."
+              description: "The log of the worker that leads names the server and its instances (kind may_run_twice). A stop through the cluster would end the new copy, and leave the old one. Switch that server off now, or reboot it. If you are sure that no copy runs there: `apelora member dismiss MEMBER`."
 
   - name: restarts wait for a person, and the BMC map names another server
     interval: 30s
@@ -221,7 +221,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "The BMC map names the hardware of another server for a member"
-              description: "That member is not switched off if it fails. `apelora member list` names it; `apelora bmc check` on the worker's host prints both UUIDs."
+              description: "That member is not switched off if it fails. `apelora member list` names it. Correct this member's entry in the BMC map; `apelora bmc check` prints both UUIDs. Until then nothing is sent to that BMC and its readings are ignored."
 
   - name: a power-off failed
     interval: 30s
@@ -235,7 +235,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "A member was, or may have been, switched off, and is not proven off"
-              description: "Nothing starts elsewhere before it is proven off. See whether the server is off; if so, `apelora member confirm-off MEMBER --reason TEXT`."
+              description: "Nothing starts elsewhere before it is proven off. `apelora member list` names it. See whether the member is off; confirm it by hand if so."
       - {alertname: ApeloraPowerOffFailed, eval_time: 30m, exp_alerts: []}
 
   - name: a BMC cannot be used, and another is not read any more
@@ -260,7 +260,7 @@ tests:
           - exp_labels: {severity: warning, job: worker, instance: w1, member: s2}
             exp_annotations:
               summary: "The BMC of s2 has not been read for over an hour"
-              description: "Each is read at least every 15 minutes in idle time. Look at the worker's log."
+              description: "Each is read at least every 15 minutes in idle time. Look at the worker's log, and try the BMC on its host."
 
   - name: the certificate of a BMC ends soon
     interval: 30s
@@ -276,7 +276,7 @@ tests:
           - exp_labels: {severity: warning, job: worker, instance: w1, member: s1}
             exp_annotations:
               summary: "The certificate of the BMC of s1 ends within 30 days"
-              description: "Renew it. After its end, the server cannot be switched off over Redfish."
+              description: "The server cannot be switched off over Redfish after the end of that certificate. Renew it."
 
   - name: a member is distrusted, and one worker has an invalid map
     interval: 30s
@@ -292,14 +292,14 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "A member's BMC is not trusted: its behaviour contradicts what the cluster reported"
-              description: "It may be the BMC of another server. `apelora member list` names the member; correct cables, address or UUID, then `apelora bmc trust MEMBER`."
+              description: "It may be the BMC of another server. `apelora member list` names the member. Check cables, address and UUID, then `apelora bmc trust MEMBER --reason TEXT`."
       - alertname: ApeloraBmcMapInvalid
         eval_time: 5m
         exp_alerts:
           - exp_labels: {severity: critical, job: worker, instance: w2}
             exp_annotations:
               summary: "The BMC map of w2 is invalid as a whole: nothing is switched off"
-              description: "`apelora settings show` and the worker's log name the entry; `apelora bmc check` shows it too."
+              description: "`apelora settings show` names the entry. Correct the entry that the worker's log names; `apelora bmc check` shows it too."
 
   - name: nobody leads, and what is shown grows old
     interval: 30s
@@ -316,7 +316,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "No worker leads: no failed server is noticed"
-              description: "Start `apelora worker`, or look at its log: the database, or the renewal of its lease."
+              description: "The workers are stopped, or cannot renew the leader lease in the database. See `systemctl status apelora-worker`."
       - alertname: ApeloraStatusStale
         eval_time: 6m
         exp_alerts:
@@ -336,7 +336,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "No worker leads: no failed server is noticed"
-              description: "Start `apelora worker`, or look at its log: the database, or the renewal of its lease."
+              description: "The workers are stopped, or cannot renew the leader lease in the database. See `systemctl status apelora-worker`."
 
   - name: a site without a cluster has no worker to miss
     interval: 1m
@@ -350,7 +350,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "No worker leads: no failed server is noticed"
-              description: "Start `apelora worker`, or look at its log: the database, or the renewal of its lease."
+              description: "The workers are stopped, or cannot renew the leader lease in the database. See `systemctl status apelora-worker`."
 
   - name: nobody repairs the nodes whose flags another service cleared
     interval: 30s
@@ -365,7 +365,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "3 nodes are in service although somebody holds them"
-              description: "Another service cleared their maintenance flags, and no Apelora server sets them again. `apelora db status` names the nodes, `apelora db backfill` repairs them."
+              description: "Another service cleared their maintenance flags, and no Apelora server sets them again. `apelora db status` names the nodes, and the command that repairs them."
 
   - name: a program clears the maintenance of a held node each second
     interval: 30s
@@ -398,7 +398,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "2 holds of operators are past their planned end"
-              description: "`apelora node maintenance list --all-nodes --overdue` names them and their authors. Ask whether the work is done."
+              description: "`apelora node maintenance list --all-nodes --overdue` names them and their authors. Ask whether the work has ended."
       - alertname: ApeloraHoldForgotten
         eval_time: 25m
         exp_alerts:

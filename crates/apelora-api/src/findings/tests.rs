@@ -3,6 +3,8 @@ use apelora_fencing::forecast::Doubt;
 
 use super::*;
 
+mod monitoring;
+
 #[path = "../../../apelora-host/src/generated_docs.rs"]
 mod generated_docs;
 
