@@ -66,6 +66,8 @@ pub struct Situation<'a> {
     pub blocked_for: Option<Duration>,
     /// The record status of the member's power-off, if one is in progress.
     pub power_off: Option<RecordStatus>,
+    /// Whether no power-off or bar of the member is in progress, and no power-off was sent in this failure.
+    pub is_untouched: bool,
     /// Why the member's latest power-off ended without a proof.
     pub last_failure: Option<ReasonCode>,
     /// Whether that power-off is repeated, and with what prospects.
@@ -295,7 +297,11 @@ impl Situation<'_> {
         // The pass at the end of the grace period has no probes, which would show a member that has just come back.
         let may_agree_soon = matches!(blocker, Some((ReasonCode::ViewDisagrees, _)))
             && offline_for < self.world.fence_after + PROBE_TOLERANCE;
-        if !left.is_zero() || may_agree_soon {
+        // Only a pass begins a power-off, and the latest may have come too early, or have chosen another member.
+        let is_undecided = blocker.is_none()
+            && self.is_untouched
+            && refusals().all(|reason| reason == ReasonCode::OfflineTooShort);
+        if !left.is_zero() || may_agree_soon || is_undecided {
             return match blocker {
                 None => {
                     let left =

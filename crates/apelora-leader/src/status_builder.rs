@@ -220,6 +220,7 @@ impl StatusBuilder {
             age: now.since(supervisor.decided_at()?),
             heartbeat: self.view.as_ref().and_then(|view| Some(view.listed(name)?.heartbeat?.age)),
             power_off: power_off.filter(|_| supervisor.is_switching_off(name)),
+            is_untouched: power_off.is_none() && !self.switched.contains(name),
             last_failure: self.failures.get(name).copied().filter(|it| *it != ReasonCode::DryRun || dry_run),
             retries: member.retries(),
             obstacle: obstacle.as_ref(),

@@ -136,6 +136,7 @@ impl MemberCase {
             age: self.age,
             heartbeat: self.heartbeat,
             power_off: self.power_off,
+            is_untouched: false,
             last_failure: self.failed,
             absence: Absence::default(),
             blocked_for: None,

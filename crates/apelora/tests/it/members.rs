@@ -107,6 +107,7 @@ fn report(age: Duration) -> StatusDocument {
     for (member, facts) in members.iter_mut().zip(&world.members) {
         let situation = Situation {
             has_storage_lease: false,
+            is_untouched: false,
             product: apelora_fencing::Product::Incus,
             world: &world,
             facts,
