@@ -1,6 +1,12 @@
 //! Checks the rule TRUE: what the verdict says about a power-off, a restart or a server to switch on is so.
 //!
-//! A sentence may be out of date for as long as the cluster and the leader need to notice a change.
+//! A sentence may be out of date for as long as the cluster and the leader need to notice a change. [`findings`] checks
+//! what each code asserts, whatever its words are.
+
+mod checks;
+mod findings;
+mod remedies;
+mod world;
 
 use std::collections::BTreeMap;
 

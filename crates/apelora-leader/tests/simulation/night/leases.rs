@@ -31,7 +31,7 @@ impl Site {
         };
         let members = self.servers.iter().enumerate().filter(|_| self.has_leases);
         LeaseConfig {
-            lockspaces: vec![LOCKSPACE.to_owned()],
+            lockspaces: self.has_leases.then(|| LOCKSPACE.to_owned()).into_iter().collect(),
             members: members.map(|(n, server)| (server.name.clone(), host(n))).collect(),
         }
     }

@@ -130,8 +130,11 @@ impl NetworkLease {
             LeaseFault::LeavesRoster => {}
             LeaseFault::SwitchedOff => self.begin_change(night, Vec::new(), true),
             LeaseFault::OpenedByHand => {
-                if self.open_valve(night, n) {
-                    night.lease_rules.opened_by_hand.insert(n, night.site.servers[n].on_at);
+                // The copies behind the valve are judged as it opens.
+                let before = night.lease_rules.opened_by_hand.clone();
+                night.lease_rules.opened_by_hand.insert(n, night.site.servers[n].on_at);
+                if !self.open_valve(night, n) {
+                    night.lease_rules.opened_by_hand = before;
                 }
             }
             LeaseFault::OpenedAsAdvised => self.opening = Some(Opening::default()),

@@ -8,6 +8,7 @@ mod people;
 mod random;
 mod roster_change;
 mod rules;
+mod truth;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use apelora_lease::{Message, Orders, Phase, Roster, Round};
 pub(super) use self::faults::{LeaseFault, inject};
 use self::host::{Datagram, Machine, RATES};
 use self::people::Opening;
-pub(super) use self::random::with_lies;
+pub(super) use self::random::{honest, with_lies};
 use self::roster_change::{Change, server_at};
 pub(super) use self::rules::LeaseRules;
 use super::NEVER;

@@ -122,7 +122,8 @@ fn add_people(rng: &mut Rng, script: &mut Script, (at, victim): (u64, usize), se
     }
 }
 
-fn honest(seed: u64, verbose: bool) -> (Night, Script) {
+/// Creates a night in which nothing lies.
+pub(crate) fn honest(seed: u64, verbose: bool) -> (Night, Script) {
     let (mut night, mut script) = small_night(honest::prepare, seed, verbose);
     add_lease(seed, &mut night, &mut script);
     (night, script)
