@@ -188,18 +188,17 @@ impl ClusterState {
 
     /// Whether a fault of its instance keeps an operation from ending.
     fn hangs(&self, action: &OperationKind, member: usize) -> bool {
+        let is_on_member = |fault: InstanceFault| {
+            self.instances.iter().any(|it| it.location == member && it.fault.as_ref() == Some(&fault))
+        };
         let (name, fault) = match action {
             OperationKind::Move { instance, .. } | OperationKind::LiveMove { instance, .. } => {
                 (instance, InstanceFault::MoveHangs)
             }
             OperationKind::Start { instance, .. } => (instance, InstanceFault::StartHangs),
-            OperationKind::Evacuate { .. } => {
-                return self
-                    .instances
-                    .iter()
-                    .any(|it| it.location == member && it.fault == Some(InstanceFault::MoveHangs));
-            }
-            OperationKind::Stop { .. } | OperationKind::Restore => return false,
+            OperationKind::Evacuate { .. } => return is_on_member(InstanceFault::MoveHangs),
+            OperationKind::Restore => return is_on_member(InstanceFault::StartHangs),
+            OperationKind::Stop { .. } => return false,
         };
         self.instance(name).is_some_and(|instance| instance.fault.as_ref() == Some(&fault))
     }

@@ -152,10 +152,9 @@ fn check(incus: &IncusConfig, member: &Member) -> Result<Survey, CommandError> {
             return Err(EvacuationError::Silent(name.clone()));
         }
         let survey = check_before_lock(incus, &name).await?;
-        // An interrupted command may have left targets closed, or its evacuation running.
-        if member.work_locks().any(|lock| lock.evacuated) {
-            settle(incus, &name).await?;
-        }
+        // An interrupted command may have left targets closed, or its evacuation running. During a restore, the lock is
+        // gone and the member may be listed as Online.
+        settle(incus, &name).await?;
         Ok(survey)
     });
     checked.map_err(|error| match error {

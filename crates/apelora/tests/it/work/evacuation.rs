@@ -169,6 +169,19 @@ fn no_restore_is_sent_into_an_evacuation_and_a_lost_lock_is_told() {
 }
 
 #[test]
+fn no_evacuation_is_sent_into_a_restore() {
+    let work = Work::new(&[InstancePlan::new("default", "licence", "s3").with_local_device()]);
+    work.script(START, 0, &[]);
+    work.incus().set_instance_fault("default", "licence", Some(InstanceFault::StartHangs)).unwrap();
+    let restore = work.command(STOP).spawn().unwrap();
+    until(|| work.incus().request_log().iter().filter(|request| request.method == "POST").count() == 2);
+    work.script(START, 1, &["nothing was changed", "still evacuating or restoring"]);
+    assert!(!work.is_locked());
+    work.incus().set_instance_fault("default", "licence", None).unwrap();
+    check(restore, 0, &["Its instances are back."]);
+}
+
+#[test]
 fn the_end_of_the_work_reopens_the_targets_of_a_killed_command() {
     let work = Work::new(&[]);
     work.script("member work start s1 --reason fans", 0, &[]);
