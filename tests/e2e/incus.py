@@ -23,6 +23,7 @@ from incus_scenarios import (ORDER, booting, cut, evacuated, exchanged, false_of
 from incus_silence import crash_in_move_back, failed_start, flaky_list, flapping, instance_in_error
 from incus_updates import blocked_survivors, daemon_restart
 from incus_witnesses import early_off, new_certificate, nothing_restarts
+from incus_work import planned_work
 
 
 def witness():
@@ -53,6 +54,7 @@ SCENARIOS = {  # the longest first
     'kill-worker': killed_worker(Sqlite, ('moving', 'starting')),
     'unmanaged-nic': unmanaged_nic,
     'placement-rules': placement_rules,
+    'planned-work': planned_work,
     'crash-in-move-back': crash_in_move_back,
     'failed-start': failed_start,
     'instance-in-error': instance_in_error,
@@ -84,7 +86,7 @@ SCENARIOS = {  # the longest first
 }
 # Many of the others need an uptime, a scriptlet or storage locks, which LXD 5.0 lacks. None of them has been tried on it.
 ON_LXD = ['kill-sender', 'daemon-restart', 'no-uptimes', 'exchanged', 'early-off', 'new-certificate', 'quorum', 'kill',
-          'recent-changes', 'manual-member', 'ephemeral-and-backup', 'freeze']
+          'recent-changes', 'manual-member', 'ephemeral-and-backup', 'freeze', 'planned-work']
 ON_INCUS = [name for name in SCENARIOS if name != 'no-uptimes']
 
 
