@@ -59,7 +59,18 @@ async fn verdict(client: &Client, format: Format) -> Result<Option<Status>, Clie
 /// Formats the heading: the member's condition, the leading worker, and the age of that worker's last report.
 fn heading(name: &str, condition: &Condition, leader: &Leader) -> String {
     let headline = hanging_indent("", &format!("{name}: {}.", condition.sentence), terminal_width());
-    format!("{headline}\n{}\n\n", hanging_indent("", &leader.sentence, terminal_width()))
+    let leader = without_errors(&leader.sentence, leader.problem.as_deref());
+    format!("{headline}\n{}\n\n", hanging_indent("", &leader, terminal_width()))
+}
+
+/// Leaves out the errors, one for each member, that end the leader's sentence while the cluster does not answer.
+fn without_errors(sentence: &str, errors: Option<&str>) -> String {
+    match errors.and_then(|errors| sentence.strip_suffix(errors)?.strip_suffix(": ")) {
+        Some(start) => {
+            format!("{start}. `apelora status` says what to do, and `apelora member list` has the errors.")
+        }
+        None => sentence.to_owned(),
+    }
 }
 
 /// Formats the status that the cluster reports for a member, with a note if the status is stale.
@@ -153,7 +164,10 @@ fn detail_text(detail: &MemberDetail, status: Option<&Status>) -> String {
     push_section(
         &mut text,
         "Details",
-        &details_text(detail, server.and_then(|server| server.health.as_ref())),
+        &details_text(
+            detail,
+            server.and_then(|server| status::health_text(server.state, server.health.as_ref())),
+        ),
     );
     if !detail.proofs.is_empty() {
         push_section(&mut text, "Proofs", &proof_table(&detail.proofs));
@@ -165,7 +179,7 @@ fn detail_text(detail: &MemberDetail, status: Option<&Status>) -> String {
     format!("{text}\n\n`apelora fence explain {name}` shows the guards of a power-off.")
 }
 
-fn details_text(detail: &MemberDetail, health: Option<&impl ToString>) -> String {
+fn details_text(detail: &MemberDetail, health: Option<String>) -> String {
     let member = &detail.member;
     let locks = Some(lock_texts(member).join("; ")).filter(|locks| !locks.is_empty());
     render_known_fields([
@@ -183,7 +197,7 @@ fn details_text(detail: &MemberDetail, health: Option<&impl ToString>) -> String
         ),
         ("distrusted", member.distrusted.then(|| "yes".to_owned())),
         ("last check", member.check.as_ref().map(check_details)),
-        ("health", health.map(ToString::to_string)),
+        ("health", health),
         ("hardware UUID", detail.hardware_uuid.clone()),
         (
             "node",
@@ -377,7 +391,21 @@ pub(super) fn explain(args: FenceExplainArgs, environment: EnvVars) -> Result<()
 }
 
 /// Formats every guard with its full explanation, reason code and remedy.
+///
+/// Without a member list, the other guards would judge, and advise on, what was not read.
 fn guards_text(guards: &[GuardOutcome]) -> String {
+    let lacks_list =
+        |guard: &&GuardOutcome| guard.reason.as_ref().is_some_and(|it| *it == ReasonCode::ViewUnreadable);
+    match guards.iter().find(lacks_list) {
+        Some(view) => format!(
+            "{}\nThe other guards are shown once the member list can be read.",
+            guard_lines(std::slice::from_ref(view))
+        ),
+        None => guard_lines(guards),
+    }
+}
+
+fn guard_lines(guards: &[GuardOutcome]) -> String {
     let widest = guards.iter().map(|guard| guard.guard.as_str().chars().count()).max().unwrap_or(0);
     let mut lines = Vec::new();
     for guard in guards {
@@ -398,18 +426,45 @@ mod tests {
 
     use super::*;
 
+    fn refusal(reason: ReasonCode) -> GuardOutcome {
+        GuardOutcome {
+            values: None,
+            guard: "offline".into(),
+            holds: false,
+            reason: Some(OpenEnum::Known(reason)),
+            sentence: reason.sentence().to_owned(),
+            remedy: Some(reason.remedy().to_owned()),
+        }
+    }
+
+    #[test]
+    fn without_a_member_list_no_other_guard_gives_advice() {
+        let text = guards_text(&[ReasonCode::ViewUnreadable, ReasonCode::IncusHealingOn].map(refusal));
+        assert!(text.contains("view_unreadable") && !text.contains("healing"), "{text}");
+    }
+
+    #[test]
+    fn the_heading_leaves_out_the_errors_of_connections() {
+        let errors = Some("GET /1.0: no TLS handshake");
+        let text = without_errors("The members could not be read: GET /1.0: no TLS handshake", errors);
+        assert!(
+            text.starts_with("The members could not be read. `apelora status`") && !text.contains("TLS"),
+            "{text}"
+        );
+        assert_eq!(without_errors("No worker leads.", errors), "No worker leads.");
+    }
+
+    #[test]
+    fn the_health_of_a_server_in_an_unknown_state_is_past() {
+        use apelora_fencing::condition::MemberState::{Silent, Unknown};
+        assert_eq!(status::health_text(Unknown, Some("ok")).unwrap(), "was ok");
+        assert_eq!(status::health_text(Silent, Some("ok")).unwrap(), "ok");
+    }
+
     #[test]
     fn every_reason_is_explained_with_its_sentence_and_its_remedy() {
         for reason in ReasonCode::ALL {
-            let guard = GuardOutcome {
-                values: None,
-                guard: "offline".into(),
-                holds: false,
-                reason: Some(OpenEnum::Known(*reason)),
-                sentence: reason.sentence().to_owned(),
-                remedy: Some(reason.remedy().to_owned()),
-            };
-            let text = guards_text(&[guard]);
+            let text = guards_text(&[refusal(*reason)]);
             for part in [reason.as_str(), reason.sentence(), reason.remedy()] {
                 assert!(text.contains(part), "{text}");
             }

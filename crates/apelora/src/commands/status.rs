@@ -118,6 +118,12 @@ fn hold_table(holds: &HoldSummary, max_width: Option<usize>) -> Option<String> {
     (!rows.is_empty()).then(|| table.render(max_width))
 }
 
+/// Formats the hardware health. An outdated report leaves the state unknown, and its health may no longer hold.
+pub(super) fn health_text(state: MemberState, health: Option<impl ToString>) -> Option<String> {
+    let health = health?.to_string();
+    Some(if state == MemberState::Unknown { format!("was {health}") } else { health })
+}
+
 /// Formats one row for each server.
 pub(super) fn server_table(servers: &[ServerStatus], max_width: Option<usize>) -> String {
     let table = Table::new(servers)
@@ -127,7 +133,9 @@ pub(super) fn server_table(servers: &[ServerStatus], max_width: Option<usize>) -
         })
         .column("Instances", Fit::Full, |server| server.instances);
     let table = match servers.iter().any(|server| server.health.is_some()) {
-        true => table.optional("Health", Fit::Full, |server| server.health.as_ref()),
+        true => {
+            table.optional("Health", Fit::Full, |server| health_text(server.state, server.health.as_ref()))
+        }
         false => table,
     };
     let table = table.column("Protected", Fit::Wrap, protection_text);
