@@ -1,8 +1,8 @@
 //! The table of the verdict's findings. The one in `docs/status.md` is generated from it.
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::foreign_text::shell_quote;
 use apelora_fencing::reason::ReasonKind;
+use apelora_fencing::reason::fill_in_member;
 use strum::{EnumString, IntoStaticStr, VariantArray};
 
 use crate::Level;
@@ -258,7 +258,7 @@ const RESTARTS_WAIT: Link = Some(("When restarts wait", "recovery#when-restarts-
 impl FindingKind {
     /// The remedy, with the name of `member` in its commands.
     pub fn remedy_for(&self, member: &str) -> String {
-        self.remedy.replace("MEMBER", &shell_quote(member))
+        fill_in_member(self.remedy, member)
     }
 
     /// Looks a code up. Returns `None` for one from a newer version.

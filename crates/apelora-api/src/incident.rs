@@ -25,7 +25,7 @@ pub struct Incidents {
 /// One failure of a server or the cluster, from its last answer to its return. All times are on the database's clock.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Incident {
-    /// When Apelora noticed it, in UTC, and the member or `cluster`: `20270115-032104-s3`.
+    /// When Apelora noticed it, in UTC, and the member or `@cluster`: `20270115-032104-s3`.
     pub id: String,
     /// The member that failed. Empty for an outage of the cluster.
     pub member: String,

@@ -37,7 +37,9 @@ pub const CLUSTER_OUTAGE_ENDED: &str = "cluster.outage.ended";
 pub const DELIVERED: &str = "notify.message.delivered";
 
 /// What the id of an outage of the cluster has in place of a member's name.
-pub const CLUSTER: &str = "cluster";
+///
+/// No member has this name, because Incus and LXD reserve a leading `@` for groups.
+pub const CLUSTER: &str = "@cluster";
 
 /// How much earlier than the tracker sees a return the end of a proof may have written `cluster.member.returned`.
 pub const RETURN_SLACK_SECS: u64 = 30;
@@ -156,6 +158,13 @@ impl Outage {
             .iter()
             .map(|instance| instance.until().unwrap_or(now).saturating_sub(instance.from))
             .max()
+    }
+}
+
+impl ServerDowntime {
+    /// Whether only a closed valve tells of it, so that its instances never stopped.
+    pub const fn is_valve_only(&self) -> bool {
+        self.is_found_later && self.booted_at.is_none()
     }
 }
 

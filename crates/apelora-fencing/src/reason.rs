@@ -346,7 +346,7 @@ reasons! {
 impl ReasonCode {
     /// The remedy, with the name of `member` in its commands.
     pub fn remedy_for(self, member: &str) -> String {
-        self.remedy().replace("MEMBER", &shell_quote(member))
+        fill_in_member(self.remedy(), member)
     }
 
     /// Whether the BMC refused the account. Too many such refusals can lock the account.
@@ -358,6 +358,11 @@ impl ReasonCode {
     pub const fn is_refused_request(self) -> bool {
         self.is_refused_login() || matches!(self, Self::ResetRejected | Self::Redirect)
     }
+}
+
+/// Puts the name of `member` into the commands of `remedy`.
+pub fn fill_in_member(remedy: &str, member: &str) -> String {
+    remedy.replace("MEMBER", &shell_quote(member))
 }
 
 impl From<ReasonCode> for &'static str {

@@ -18,7 +18,7 @@ pub(crate) struct ClusterFailure {
 }
 
 /// Adds `outages` to `failures`, newest first. They replace the ended failures that have no steps of their own.
-pub(crate) fn merge(mut failures: Vec<Failure>, outages: &[ClusterOutage]) -> Vec<Failure> {
+pub fn with_cluster_outages(mut failures: Vec<Failure>, outages: &[ClusterOutage]) -> Vec<Failure> {
     let mut clusters: Vec<_> =
         outages.iter().map(|&outage| ClusterFailure { outage, parts: Vec::new() }).collect();
     failures.retain(|failure| {

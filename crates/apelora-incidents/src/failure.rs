@@ -179,7 +179,7 @@ impl Failure {
             return parts.reduce(|(count, at), (more, later)| (count + more, at.max(later)));
         }
         // Behind a valve, they never stopped.
-        if is_at_home && self.server.is_found_later && self.server.booted_at.is_none() {
+        if is_at_home && self.server.is_valve_only() {
             return None;
         }
         let times = self.outage.instances.iter().filter_map(|instance| match &instance.end {

@@ -107,11 +107,7 @@ fn with_downtime(
         None if failure.outage.is_in_doubt() => "It may still run.".to_owned(),
         None => "It is still down.".to_owned(),
         Some(InstanceEnd::Runs(member)) if member == failure.member() => {
-            match failure
-                .server
-                .valve
-                .filter(|_| failure.server.is_found_later && failure.server.booted_at.is_none())
-            {
+            match failure.server.valve.filter(|_| failure.server.is_valve_only()) {
                 Some(_) => format!("It was cut off until the valve of {member} opened."),
                 None => format!("It came back with {member}."),
             }

@@ -23,6 +23,7 @@ pub use availability::{
     AvailabilityInput, Spans, YEAR_SECS, availability, availability_sentences, not_watched_secs,
 };
 pub use clock::{format_offset, iso, unix_time, utc};
+pub use cluster::with_cluster_outages;
 pub use failure::{Failure, PastProof, failures, id, id_in, parse_id};
 pub use markdown::{downtime_text, limit_word, markdown};
 pub use newest::Newest;

@@ -6,7 +6,7 @@ use std::collections::BinaryHeap;
 use apelora_fencing::MemberName;
 use apelora_fencing::outage::{ClusterOutage, Outage, UnixTime};
 
-use crate::{Failure, PastProof, cluster, failures};
+use crate::{Failure, PastProof, failures, with_cluster_outages};
 
 /// Collects the newest failures whose [keys](Failure::key) pass a filter.
 #[derive(Debug)]
@@ -31,8 +31,29 @@ impl<F: Fn((UnixTime, &str)) -> bool> Newest<F> {
         self.clusters = clusters;
     }
 
+    /// Takes those outages of the cluster that last, or have a part that is `open`, in place of all of them.
+    ///
+    /// Returns since when ended outages must be added too, because they may be their other parts.
+    pub fn set_open_clusters(
+        &mut self,
+        mut clusters: Vec<ClusterOutage>,
+        open: &[Outage],
+    ) -> Option<UnixTime> {
+        clusters.retain(|cluster| cluster.until.is_none() || open.iter().any(|it| cluster.includes(it)));
+        self.clusters = clusters;
+        self.clusters.iter().filter_map(|cluster| cluster.until).min()
+    }
+
+    /// Takes an outage only if it matters to [`Self::finish_open`].
+    pub fn add_open(&mut self, outage: Outage) {
+        let lasts = outage.is_server_away() || outage.instances.iter().any(|it| it.end.is_none());
+        if lasts || self.is_part(&outage) {
+            self.add(outage);
+        }
+    }
+
     /// Whether `outage` belongs to an outage of the cluster.
-    pub fn is_part(&self, outage: &Outage) -> bool {
+    fn is_part(&self, outage: &Outage) -> bool {
         self.clusters.iter().any(|cluster| cluster.includes(outage))
     }
 
@@ -59,13 +80,13 @@ impl<F: Fn((UnixTime, &str)) -> bool> Newest<F> {
         self.select(proofs, |_| true)
     }
 
-    /// Returns those that have not ended. The ended outages that were added must be [parts](Self::is_part).
+    /// Returns those that have not ended. The outages must have come through [`Self::add_open`].
     pub fn finish_open(self) -> Vec<Failure> {
         self.select(Vec::new(), |failure| !failure.has_ended())
     }
 
     fn select(self, proofs: Vec<PastProof>, keeps: fn(&Failure) -> bool) -> Vec<Failure> {
-        let all = cluster::merge(failures(self.outages, proofs), &self.clusters).into_iter();
+        let all = with_cluster_outages(failures(self.outages, proofs), &self.clusters).into_iter();
         all.filter(|failure| keeps(failure) && (self.is_wanted)(failure.key())).take(self.count).collect()
     }
 }

@@ -52,8 +52,7 @@ pub(crate) fn steps(failure: &Failure, rows: &[AuditRow], records: &[FenceRecord
                     .until
                     .map(|at| draft(at, "back", "Apelora sees the cluster again.".to_owned())),
             );
-            let with_return =
-                cluster.parts.iter().filter(|it| !it.server.is_found_later || it.server.booted_at.is_some());
+            let with_return = cluster.parts.iter().filter(|it| !it.server.is_valve_only());
             drafts.extend(with_return.flat_map(last_steps));
         }
         None => drafts.extend(told_steps(failure).chain(last_steps(failure))),

@@ -294,6 +294,15 @@ fn only_instances_that_ran_again_get_a_limit() {
 }
 
 #[test]
+fn a_member_named_cluster_is_not_the_cluster() {
+    let own = Outage { member: "cluster".into(), noticed_at: T, ..outage(T, None, Cause::Unplanned) };
+    let cluster = ClusterOutage { from: T, until: None, is_observed: true };
+    let all = with_cluster_outages(failures(vec![own], Vec::new()), &[cluster]);
+    assert_eq!(parse_id(&all[0].id()), Some((T, "cluster")));
+    assert_eq!(parse_id(&all[1].id()), Some((T, "@cluster")));
+}
+
+#[test]
 fn each_outage_of_the_cluster_is_one_incident_with_its_valves() {
     let closed = |member: &str, from| {
         let mut part = Outage { member: member.into(), ..outage(from, Some(from + 60), Cause::Unplanned) };

@@ -120,12 +120,6 @@ impl OutageTracker {
         if let ClusterWatch::Down(outage) = self.cluster { Some(outage) } else { None }
     }
 
-    /// When the cluster last answered, if it does not now. An outage counts from then, but begins only later.
-    pub fn unanswered_since(&self) -> Option<UnixTime> {
-        let (_, latest) = self.watched?;
-        matches!(self.cluster, ClusterWatch::Unanswered(_) | ClusterWatch::Down(_)).then_some(latest)
-    }
-
     /// Takes over a sample. `now` is the time since 1970 on the database's clock.
     pub fn advance(&mut self, now: Duration, sample: &Sample) -> Vec<OutageEvent> {
         let time = SampleTime(now);

@@ -33,7 +33,7 @@ const MONTH_SECS: u64 = 30 * 86_400;
     path = INCIDENTS,
     operation_id = "ListIncidents",
     params(
-        ("member" = Option<String>, Query, description = "Only incidents of this member, or with `cluster` the outages of the cluster"),
+        ("member" = Option<String>, Query, description = "Only incidents of this member, or with `@cluster` the outages of the cluster"),
         ("open" = Option<String>, Query, description = "`true`: only incidents that have not ended"),
         ("limit" = Option<String>, Query, description = "Incidents on a page, 1 to 1000"),
         ("marker" = Option<String>, Query, description = "The id of the last incident of the page before"),
@@ -148,19 +148,9 @@ async fn read_failures(
         clusters.dedup_by_key(|cluster| cluster.from);
     }
     if only_open {
-        clusters.retain(|cluster| cluster.until.is_none() || open.iter().any(|it| cluster.includes(it)));
-        let since = clusters.iter().filter_map(|cluster| cluster.until).min();
-        newest.set_clusters(clusters);
-        let (parts, others): (Vec<_>, Vec<_>) =
-            open.into_iter().partition(|it| since.is_some() && newest.is_part(it));
-        others.into_iter().for_each(|outage| newest.add(outage));
-        if let Some(since) = since {
-            let add_part = |outage| {
-                if newest.is_part(&outage) {
-                    newest.add(outage);
-                }
-            };
-            each_outage(app, parts, None, since, add_part).await?;
+        match newest.set_open_clusters(clusters, &open) {
+            Some(since) => each_outage(app, open, None, since, |outage| newest.add_open(outage)).await?,
+            None => open.into_iter().for_each(|outage| newest.add_open(outage)),
         }
         return Ok(newest.finish_open());
     }

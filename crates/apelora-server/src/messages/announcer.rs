@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use apelora_api::Status;
-use apelora_fencing::outage::CLUSTER;
-use apelora_incidents::failures;
+use apelora_incidents::{failures, with_cluster_outages};
 use apelora_notify::{
     HOLD_BATCH, Input, Listener, Memory, Message, Outgoing, PROOF_BATCH, Proof, RunningWindow, WINDOW_WARNING,
 };
@@ -124,12 +123,7 @@ async fn recent_incidents(app: &App) -> Result<Vec<RecentIncident>, StoreError> 
     let OpenOutages { now, tracker } = app.store().open_outages().await?;
     let since = now.saturating_sub(AFTERMATH_SECS);
     let clusters = app.store().cluster_outages(since).await?;
-    let mut ended = app.store().ended_incidents(None, since).await?;
-    // These are only parts of the cluster's incident.
-    ended.retain(|outage| {
-        !(outage.server.as_ref().is_some_and(|it| it.is_found_later)
-            && clusters.iter().any(|it| it.includes(outage)))
-    });
+    let ended = app.store().ended_incidents(None, since).await?;
     let recent = |(noticed_at, member): (u64, &str), has_ended| RecentIncident {
         id: apelora_incidents::id(noticed_at, member),
         member: member.to_owned(),
@@ -140,10 +134,10 @@ async fn recent_incidents(app: &App) -> Result<Vec<RecentIncident>, StoreError> 
         tracker.doubts.iter().filter(|(_, doubt)| !doubt.is_planned && doubt.since + DOUBT_SECS >= now);
     let mut all: Vec<_> =
         doubts.map(|(member, doubt)| recent((doubt.since, member.as_str()), false)).collect();
-    all.extend(tracker.unanswered_since().map(|from| recent((from, CLUSTER), false)));
-    all.extend(clusters.iter().map(|it| recent((it.from, CLUSTER), true)));
-    for (outages, has_ended) in [(tracker.open, false), (ended, true)] {
-        all.extend(failures(outages, Vec::new()).iter().map(|failure| recent(failure.key(), has_ended)));
+    let lasting = Vec::from_iter(tracker.cluster_outage());
+    for (outages, clusters, has_ended) in [(tracker.open, lasting, false), (ended, clusters, true)] {
+        let incidents = with_cluster_outages(failures(outages, Vec::new()), &clusters);
+        all.extend(incidents.iter().map(|failure| recent(failure.key(), has_ended)));
     }
     Ok(all)
 }

@@ -243,8 +243,9 @@ async fn an_outage_of_the_cluster_is_one_incident_and_is_exported() {
     assert_eq!((&incident["id"], &incident["members"]), (&lasting["id"], &json!(["s1", "s2"])));
     assert_about(&list["not_watched_secs"], 200);
     assert_eq!(lab.get(&format!("{INCIDENTS}?member=s1")).await["incidents"][0]["instances_down"], 1);
-    let page = format!("/ui/incidents/{}", incident["id"].as_str().unwrap());
-    assert_redirect(&client::send(lab.address, "GET", "/ui/incidents/cluster", &[], None).await, &page);
+    let page = format!("/ui/incidents/{}", incident["id"].as_str().unwrap().replace('@', "%40"));
+    assert_eq!(lab.get(&format!("{INCIDENTS}?member=cluster")).await["incidents"], json!([]));
+    assert_redirect(&client::send(lab.address, "GET", "/ui/incidents/@cluster", &[], None).await, &page);
     assert_contains(&open(&lab, &page).await, &["s1 and s2 booted in that time.", "It came back with s1."]);
     assert_contains(&open(&lab, "/ui/incidents").await, &["now wait", "was not watching for 3 min"]);
     assert_contains(&open(&lab, "/ui/audit").await, &["It booted while nobody was watching."]);

@@ -22,7 +22,7 @@ pub(crate) enum IncidentCommand {
     },
     /// Show a failure: its steps, who was told, and how long each instance was down.
     Show {
-        /// The incident's id, or a member's name or `cluster` for its latest incident
+        /// The incident's id, or a member's name or `@cluster` for its latest incident
         incident: String,
         #[command(flatten)]
         config: ConfigArgs<ClientSettings>,

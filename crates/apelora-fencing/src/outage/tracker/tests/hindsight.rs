@@ -46,13 +46,14 @@ impl Cluster {
 fn a_cluster_that_does_not_answer_for_long_has_an_outage() {
     let mut cluster = Cluster::new();
     cluster.no_answer(&[1_005, 1_015, 1_025]);
+    assert_eq!(cluster.tracker.cluster_outage(), None);
     cluster.uptimes(1_028, None);
     assert_eq!(cluster.events, []);
     cluster.no_answer(&[1_040, 1_050, 1_060, 1_070]);
     assert!(cluster.tracker.cluster_outage().is_some());
     cluster.uptimes(1_075, None);
     assert_eq!(cluster.cluster_events(), [(1_028, None), (1_028, Some(1_075))]);
-    assert!(cluster.ended().is_empty() && cluster.tracker.unanswered_since().is_none());
+    assert!(cluster.ended().is_empty() && cluster.tracker.cluster_outage().is_none());
 }
 
 #[test]
