@@ -235,7 +235,7 @@ impl Unarmed {
             Self::Closed => "look at the agents and at their UDP port",
             Self::RosterChanging => "if that was interrupted, run `apelora network-lease enable` again",
             Self::OlderProgram => "upgrade and restart it",
-            Self::TooFewPeers => "look at their agents and at the agents' UDP port",
+            Self::TooFewPeers => "if those servers run, look at their agents and at the agents' UDP port",
             _ => return None,
         })
     }

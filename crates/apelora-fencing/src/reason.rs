@@ -64,7 +64,7 @@ reasons! {
         "Set APELORA_BMC_FENCE_AFTER_SECS to 20 or more and restart the worker.";
     ViewUnreadable, "view_unreadable", Guard,
         "The cluster's member list could not be read or contradicts itself.",
-        "Check APELORA_INCUS_URL and that the cluster's API answers; nothing is decided until it does.";
+        "Look at the servers' power and network. If the cluster answers there, check APELORA_INCUS_URL. Nothing is decided meanwhile.";
     NotAMember, "not_a_member", Guard,
         "The cluster does not list this member.",
         "If the server was removed from the cluster, remove it from the BMC map too.";

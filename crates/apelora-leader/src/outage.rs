@@ -27,6 +27,7 @@ impl Recovery {
         let is_moving = |status: &ListedStatus| matches!(status, ListedStatus::Moved(moved) if *moved != EvacuationStatus::Evacuated);
         let members = view.members().iter().map(|listed| member(now, supervisor, &listed.name));
         Some(Sample {
+            age: now.since(view.requested_at()),
             members: members.collect(),
             instances: self.instance_samples(now, supervisor),
             is_evacuating: view.members().iter().any(|listed| is_moving(&listed.status)),

@@ -10,6 +10,8 @@ use crate::recovery::InstanceId;
 /// What the leader sees of the cluster at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sample {
+    /// How long ago the member list was requested.
+    pub age: Duration,
     /// The members that the cluster lists; none if it does not answer.
     pub members: Vec<MemberSample>,
     /// All instances, sorted by id.

@@ -35,6 +35,9 @@ pub struct OutageTracker {
     /// The members whose absence the next passes will confirm or refute. The verdict already calls them silent.
     #[serde(default)]
     pub doubts: BTreeMap<MemberName, Doubt>,
+    /// When the member list of the latest sample was requested.
+    #[serde(default)]
+    listed_at: Option<UnixTime>,
     /// The latest time without watching that has ended.
     #[serde(default)]
     last_gap: Option<Gap>,
@@ -125,6 +128,7 @@ impl OutageTracker {
         let time = SampleTime(now);
         let gap = self.present_gap(time.now());
         if sample.members.is_empty() {
+            let gap = gap.map(|gap| Gap { from: self.listed_at.unwrap_or(gap.from), ..gap });
             return self.cluster.on_silence(time.now(), gap).into_iter().collect();
         }
         let instances = self.open.iter_mut().flat_map(|outage| &mut outage.instances);
@@ -132,6 +136,7 @@ impl OutageTracker {
             (instance.end, instance.is_provisional) = (None, false);
         }
         self.last_gap = gap.or(self.last_gap);
+        self.listed_at = Some(time.start(sample.age));
         let mut events: Vec<_> = gap.map(OutageEvent::Resumed).into_iter().collect();
         let (first, previous) = self.watched.unwrap_or((time.now(), time.now()));
         self.watched = Some((first.min(time.now()), time.now()));

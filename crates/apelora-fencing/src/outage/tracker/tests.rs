@@ -32,7 +32,7 @@ impl Cluster {
         };
         let web = InstanceSample { id: InstanceId::new("default", "web"), member: "s1".into(), state: RUNS };
         let sample =
-            Sample { members: vec![member("s1"), member("s2")], instances: vec![web], is_evacuating: false };
+            Sample { members: vec![member("s1"), member("s2")], instances: vec![web], ..Sample::default() };
         let mut cluster = Self { tracker: OutageTracker::default(), sample, now: 1_000, events: Vec::new() };
         cluster.advance();
         cluster

@@ -170,6 +170,7 @@ impl Supervisor {
                 bar_paused_until: _,
                 late_until: _,
                 valve_sign: _,
+                last_valve: _,
                 bar: _,
                 witness_wait: _,
                 agent_silent_since: _,

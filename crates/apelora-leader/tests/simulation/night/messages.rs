@@ -161,6 +161,7 @@ impl Listening {
             };
             let input = Input {
                 now: ms(now),
+                stalled_for: ms(0),
                 status: &status,
                 hold_events: &[],
                 ending_windows: &[],

@@ -57,6 +57,15 @@ fn a_cluster_that_does_not_answer_for_long_has_an_outage() {
 }
 
 #[test]
+fn an_outage_counts_from_the_last_answer_and_not_from_the_last_sample() {
+    let mut cluster = Cluster::new();
+    cluster.sample.age = secs(9);
+    cluster.uptimes(1_010, None);
+    cluster.no_answer(&[1_015, 1_030, 1_045]);
+    assert_eq!(cluster.cluster_events(), [(1_001, None)]);
+}
+
+#[test]
 fn a_stopped_worker_is_no_outage() {
     let mut cluster = Cluster::new();
     cluster.no_answer(&[1_995]);
