@@ -449,7 +449,7 @@ fn nights_with_a_long_false_off() {
 #[test]
 fn nights_in_which_a_person_disables_protection() {
     let mut tally = Tally::default();
-    for seed in 0..300 {
+    for seed in 0..1_000 {
         let (mut night, mut script) = prepare(seed, false);
         let first = script.iter().map(|(at, _)| *at).min().unwrap_or_default();
         let (at, duration) = (first + night.rng.range(30_000..100_000), night.rng.range(1_000..300_000));

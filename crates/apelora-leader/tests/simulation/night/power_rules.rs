@@ -496,7 +496,7 @@ fn an_unreadable_cluster_counts_as_an_outage_if_no_uptime_is_known() {
 fn second_failure(it: &mut Incident) {
     it.fault(Fault::Hang);
     it.within(FENCED_IN, Incident::is_switched_off);
-    it.0.guests.no_targets_until = it.0.now + 60_000;
+    it.0.guests.no_targets_until = it.0.now + 50_000;
     it.wait(10);
     it.fault_of(3, Fault::Hang);
 }

@@ -125,7 +125,7 @@ fn a_port_may_be_late_after_an_outage_of_all_networks_or_of_the_clusters_alone()
         play_armed(no_bmc, |it| {
             it.set_second_network(has_second_network);
             it.wait(130);
-            it.fault(Fault::Partition(Partition::ClusterAndWorkers));
+            it.fault(Fault::Partition(Partition::Cluster));
             it.fault(Fault::NoWorker(70_000));
             if !has_second_network {
                 it.lease_fault(LeaseFault::NetworkDown(65_000));
