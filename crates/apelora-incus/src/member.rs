@@ -38,9 +38,9 @@ pub struct Member {
     /// This is the owner's value, also while the member is [closed](Self::closed_for).
     #[serde(skip)]
     pub scheduler: Option<String>,
-    /// The member for whose evacuation [`Client::close_target`](crate::Client::close_target) has closed this one.
+    /// The members for whose evacuation [`Client::close_target`](crate::Client::close_target) has closed this one.
     #[serde(skip)]
-    pub closed_for: Option<String>,
+    pub closed_for: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -79,6 +79,7 @@ impl Member {
             Ok(it) if it.value == "manual" && it.closed_for.is_some() => (it.earlier, it.closed_for),
             setting => (setting.ok().map(|it| it.value), None),
         };
+        let closed_for = closed_for.unwrap_or_default().split_whitespace().map(str::to_owned).collect();
         Ok(Self { groups, closed_for, scheduler: scheduler.filter(|value| !value.is_empty()), ..member })
     }
 

@@ -143,6 +143,8 @@ pub fn survey<'a>(
 
 /// Keeps the evacuation of `member` away from `targets`, until [`settle`] is called.
 ///
+/// Targets that another evacuation has closed stay so for as long, even if that one ends first.
+///
 /// # Errors
 /// Fails at the first target that the cluster does not change.
 pub fn close_targets<'a>(
@@ -151,13 +153,16 @@ pub fn close_targets<'a>(
     targets: &'a BTreeSet<MemberName>,
 ) -> BoxFuture<'a, Result<(), EvacuationError>> {
     Box::pin(async move {
-        let (client, _) = read_members(&incus.access()?, Instant::now() + VIEW_TIMEOUT).await?;
-        for target in targets {
+        let (client, View { members, .. }) =
+            read_members(&incus.access()?, Instant::now() + VIEW_TIMEOUT).await?;
+        let is_avoided =
+            |it: &&Member| !it.closed_for.is_empty() || targets.contains(&MemberName::from(it.name.as_str()));
+        for target in members.iter().filter(is_avoided) {
             #[expect(
                 clippy::disallowed_methods,
                 reason = "a person asked for the evacuation; this is the one place"
             )]
-            client.close_target(target.as_str(), member.as_str(), Instant::now() + ACCEPT_TIMEOUT).await?;
+            client.close_target(&target.name, member.as_str(), Instant::now() + ACCEPT_TIMEOUT).await?;
         }
         Ok(())
     })
@@ -175,7 +180,9 @@ pub fn settle<'a>(
         let (client, View { members, .. }) =
             read_members(&incus.access()?, Instant::now() + VIEW_TIMEOUT).await?;
         check_idle(&client, member, &find(&members, member)?.status).await?;
-        for closed in members.iter().filter(|other| other.closed_for.as_deref() == Some(member.as_str())) {
+        for closed in
+            members.iter().filter(|other| other.closed_for.iter().any(|name| name == member.as_str()))
+        {
             client.reopen_target(&closed.name, member.as_str(), Instant::now() + ACCEPT_TIMEOUT).await?;
         }
         Ok(())

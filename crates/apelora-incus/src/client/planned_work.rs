@@ -15,7 +15,7 @@ use crate::request::ApiRequest;
 const DESCRIPTIONS: [&str; 2] = ["Evacuating cluster member", "Restoring cluster member"];
 
 const SCHEDULER: &str = "scheduler.instance";
-/// The evacuated member for whose sake [`SCHEDULER`] was changed.
+/// The evacuated members for whose sake [`SCHEDULER`] was changed, with spaces between them.
 const CLOSED_FOR: &str = "user.apelora.closed_for";
 /// The earlier value of [`SCHEDULER`], if it had one.
 const EARLIER_SCHEDULER: &str = "user.apelora.scheduler";
@@ -68,6 +68,8 @@ impl Client {
                 config.remove(EARLIER_SCHEDULER);
                 config.extend(earlier.map(|value| (EARLIER_SCHEDULER.to_owned(), value)));
                 config.insert(CLOSED_FOR.to_owned(), evacuated.to_owned());
+            } else if let Some(names) = config.get_mut(CLOSED_FOR) {
+                *names = format!("{names} {evacuated}");
             }
         };
         self.change_member(member, close, deadline).await
@@ -81,7 +83,9 @@ impl Client {
         deadline: Instant,
     ) -> Result<(), IncusError> {
         let reopen = |config: &mut BTreeMap<String, String>| {
-            if config.get(CLOSED_FOR).is_some_and(|name| name == evacuated) {
+            let Some(names) = config.get_mut(CLOSED_FOR) else { return };
+            *names = Vec::from_iter(names.split_whitespace().filter(|name| *name != evacuated)).join(" ");
+            if names.is_empty() {
                 config.remove(CLOSED_FOR);
                 config.remove(SCHEDULER);
                 let earlier = config.remove(EARLIER_SCHEDULER);

@@ -14,7 +14,7 @@ fn member(name: &str, status: &str, roles: &[&str], domain: &str) -> Member {
         architecture: "x86_64".into(),
         groups: Vec::new(),
         scheduler: None,
-        closed_for: None,
+        closed_for: Vec::new(),
     }
 }
 

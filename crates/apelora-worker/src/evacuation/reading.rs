@@ -44,7 +44,7 @@ pub(super) async fn survey(client: &Client, view: &View, member: &Member) -> Res
     let projects = or_hidden(client.projects(slow_read_deadline()).await)?;
     let is_target = |other: &&Member| {
         other.name != member.name
-            && other.closed_for.as_ref().is_none_or(|name| *name == member.name)
+            && other.closed_for.iter().all(|name| *name == member.name)
             && ListedStatus::from_name(&other.status).is_alive()
     };
     Ok(Survey {

@@ -180,7 +180,11 @@ async fn a_closed_target_gets_its_own_setting_back() {
         // Apelora goes by the owner's value, so a forgotten change costs no restart target.
         let read = survey(&work.incus, &s2).await.unwrap().others.members[0].scheduler;
         assert_eq!(read, Scheduler::from_setting(Some(value)));
+        // A second evacuation keeps it closed when the first ends.
+        close_targets(&work.incus, &"s3".into(), &[].into()).await.unwrap();
         settle(&work.incus, &s2).await.unwrap();
+        assert_eq!(cluster.member_config("s1").unwrap()[0], "scheduler.instance=manual");
+        settle(&work.incus, &"s3".into()).await.unwrap();
         assert_eq!(cluster.member_config("s1").unwrap(), [format!("scheduler.instance={value}")]);
     }
 }

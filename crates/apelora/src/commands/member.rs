@@ -105,7 +105,7 @@ fn fenced_text(member: &Member) -> String {
 /// Describes each power lock of a member, including its shutdown lock.
 fn lock_texts(member: &Member) -> Vec<String> {
     let shutdown = member.shutdown_lock_secs.map(|age| format!("it shut down cleanly {}", ago(age)));
-    member.work_locks().map(member_work::describe_lock).chain(shutdown).collect()
+    member_work::describe_work_locks(member).chain(shutdown).collect()
 }
 
 /// Summarizes the latest reading of a BMC.

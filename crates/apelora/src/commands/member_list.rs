@@ -45,7 +45,7 @@ pub(super) fn render(list: &Members, status: Option<&Status>, max_width: Option<
         .partition(|group| group.condition.needs_person);
     let describe = |group: &Group<'_>| format!("{}: {}.", group.members.join(", "), group.condition.sentence);
     let locks = list.members.iter().flat_map(|member| {
-        member.work_locks().map(|lock| format!("{} {}", member.name, member_work::describe_lock(lock)))
+        member_work::describe_work_locks(member).map(|lock| format!("{} {lock}", member.name))
     });
     let valves = list.members.iter().filter_map(|member| {
         let valve = member.network_lease.as_ref()?.valve.as_ref();

@@ -33,8 +33,14 @@ pub(super) fn run(command: WorkCommand, environment: EnvVars) -> Result<(), Comm
     }
 }
 
+/// Summarizes each person's lock of `member`. A failed server may have no power to keep.
+pub(super) fn describe_work_locks(member: &Member) -> impl Iterator<Item = String> {
+    let verb = if safety::has_failed(member) { "is locked" } else { "stays on" };
+    member.work_locks().map(move |lock| format!("{verb} for {}", describe_lock(lock)))
+}
+
 /// Summarizes a power lock: its holder, its reason and its planned end.
-pub(super) fn describe_lock(lock: &PowerLock) -> String {
+fn describe_lock(lock: &PowerLock) -> String {
     let PowerLock { reason, until, overdue, .. } = lock;
     let reason = reason.as_deref().map(|reason| format!(": {reason}")).unwrap_or_default();
     let until = match until.as_deref().map(whole_seconds) {
@@ -42,12 +48,12 @@ pub(super) fn describe_lock(lock: &PowerLock) -> String {
         Some(until) => format!(", until {until}"),
         None => String::new(),
     };
-    format!("stays on for {}{reason}{until}", lock.author())
+    format!("{}{reason}{until}", lock.author())
 }
 
 /// Summarizes several power locks. Returns `None` if there are none.
 fn describe_locks(locks: &[&PowerLock]) -> Option<String> {
-    let all: Vec<_> = locks.iter().map(|lock| describe_lock(lock)).collect();
+    let all: Vec<_> = locks.iter().map(|lock| format!("stays on for {}", describe_lock(lock))).collect();
     (!all.is_empty()).then(|| all.join("; and "))
 }
 

@@ -102,9 +102,7 @@ impl<'a> EvacuationPlan<'a> {
     pub(super) fn run(&self) -> Result<InstanceReport, CommandError> {
         let (incus, member) = (self.incus, &self.before.member);
         let stop = format!("apelora member work stop {}", shell_quote(printable(member.as_str())));
-        if !self.avoided.is_empty()
-            && let Err(error) = ask_cluster(close_targets(incus, member, &self.avoided))
-        {
+        if let Err(error) = ask_cluster(close_targets(incus, member, &self.avoided)) {
             warn(&format!(
                 "scheduler.instance could not be set, so instances may move to a locked server: {error}"
             ));
@@ -116,10 +114,8 @@ impl<'a> EvacuationPlan<'a> {
         }
         let result =
             ask_cluster(evacuate(incus, member, Evacuation::Begin, Instant::now() + EVACUATION_TIMEOUT));
-        if !self.avoided.is_empty()
-            && let Err(error) = ask_cluster(settle(incus, member))
-        {
-            warn(&format!("the locked servers keep scheduler.instance=manual until `{stop}`: {error}"));
+        if let Err(error) = ask_cluster(settle(incus, member)) {
+            warn(&format!("other locked servers may keep scheduler.instance=manual until `{stop}`: {error}"));
         }
         let report = ask_cluster(survey(incus, member)).map(|after| InstanceReport::new(&self.before, after));
         let error = match (result, report) {
@@ -170,19 +166,12 @@ fn check(incus: &IncusConfig, member: &Member) -> Result<Survey, CommandError> {
 /// Says what Apelora does about a member that does not answer.
 fn silent_outlook(member: &Member) -> String {
     let condition = &member.condition;
-    let restart = "Apelora is about to restart its instances elsewhere";
+    let restart = "Apelora is about to restart its instances elsewhere, and a lock would hold up the power-off for that.";
+    let is_due = condition.state == MemberState::BeingSwitchedOff
+        || (condition.state == MemberState::Silent && condition.will_be_switched_off);
     match condition.state {
-        MemberState::Healthy => {
-            format!(
-                "If it is protected and stays silent, {restart}, and a lock would hold up the power-off for that."
-            )
-        }
-        MemberState::Silent if condition.will_be_switched_off => {
-            format!("{restart}, and a lock would hold up the power-off for that.")
-        }
-        MemberState::BeingSwitchedOff => {
-            format!("{restart}, and a lock would hold up the power-off for that.")
-        }
+        MemberState::Healthy => format!("If it is protected and stays silent, {restart}"),
+        _ if is_due => restart.to_owned(),
         _ => format!(
             "Apelora says about it: {}. `apelora status` shows whether its instances restart.",
             condition.sentence
