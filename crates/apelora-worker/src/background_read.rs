@@ -54,6 +54,8 @@ struct ReadState<T> {
     value: Option<T>,
     /// Why the latest request failed.
     problem: Option<String>,
+    /// Whether the latest failure was a reply of the cluster.
+    is_refused: bool,
     /// The number of failures since the latest answer.
     failures: u32,
     /// When the request in flight began.
@@ -64,7 +66,14 @@ struct ReadState<T> {
 
 impl<T> Default for BackgroundRead<T> {
     fn default() -> Self {
-        let state = ReadState { value: None, problem: None, failures: 0, began_at: None, ended_at: None };
+        let state = ReadState {
+            value: None,
+            problem: None,
+            failures: 0,
+            is_refused: false,
+            began_at: None,
+            ended_at: None,
+        };
         Self { state: watch::Sender::new(state), task: None }
     }
 }
@@ -113,6 +122,12 @@ impl<T: Clone + Send + Sync + 'static> BackgroundRead<T> {
         state.value.clone().filter(|_| state.problem.is_none())
     }
 
+    /// The same, but one request without a reply is excused, because the member that relayed it may have died.
+    pub(crate) fn recent_value(&self) -> Option<T> {
+        let state = self.state.borrow();
+        state.value.clone().filter(|_| state.failures == 0 || (state.failures == 1 && !state.is_refused))
+    }
+
     /// Why the latest request failed.
     pub(crate) fn problem(&self) -> Option<String> {
         self.state.borrow().problem.clone()
@@ -131,6 +146,7 @@ impl<T> ReadState<T> {
             Ok(value) => (self.value, self.problem, self.failures) = (Some(value), None, 0),
             Err(error) => {
                 self.failures = self.failures.saturating_add(1);
+                self.is_refused = error.refusal().is_some();
                 let problem = self.problem.insert(error.to_string()).as_str();
                 if self.failures == LOGGED_FAILURE {
                     warn!(problem, "a request to the cluster keeps failing");

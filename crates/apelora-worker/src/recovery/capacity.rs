@@ -102,7 +102,7 @@ impl CapacityReads {
         let answers: Vec<_> = members.into_iter().map(request).collect();
         join_all(answers).await;
         let reads = lock(&self.members);
-        reads.iter().filter_map(|(member, read)| Some((member.clone(), read.confirmed_value()?))).collect()
+        reads.iter().filter_map(|(member, read)| Some((member.clone(), read.recent_value()?))).collect()
     }
 
     /// Asks for the projects, and returns the latest answer even if later requests have failed.
