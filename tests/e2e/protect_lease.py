@@ -7,6 +7,7 @@ import contextlib
 import json
 import re
 import time
+from typing import Any
 
 import protect_restore
 from harness import equal
@@ -133,6 +134,16 @@ def two_minutes_without_cables_lose_nothing(lab: Lab) -> None:
         print(f"# protected again {time.time() - back_at:.0f} s after the cables were back")
     firsts = (min(at for at in lives(one.lines())[-1].times if at > back_at) for one in site.writers.values())
     print(f"# all containers write again after {max(firsts) - back_at:.1f} s")
+
+    def incident_of_all() -> list[dict[str, Any]]:
+        listed = json.loads(unplugged.host.run("apelora incident list --format json"))["incidents"]
+        return [one for one in listed if one.get("members") == [server.name for server in site.servers]]
+
+    # Nobody led and nothing could be stored, so the record comes from the agents.
+    incident = wait(incident_of_all, "the outage is an incident")[0]
+    print(f"# {incident['sentence']}")
+    assert "m1, m2 and m3 had closed valves" in incident["sentence"], incident
+    assert incident["longest_downtime_secs"] >= back_at - closed_at, incident
 
 
 def a_dead_agent_stays_silent_through_flushes_and_a_reboot(lab: Lab) -> None:

@@ -46,7 +46,7 @@ pub fn availability(viewer: &Viewer, all: &Availability, query: &str) -> String 
         (pager.links(|page| url(days, page)))
         section #servers.card { h2 { "Servers, in the last " (days) " days" } (table("Server", &servers)) }
         p.quiet {
-            "Each time is an upper limit, from the last sign of life to the first one after it. It is planned while the "
+            "Each known time is an upper limit, from the last sign of life to the first one after it. It is planned while the "
             "server is locked or evacuated. An instance that its owner stops is not down. One that a failure has left "
             "stopped counts only until Apelora saw that."
         }

@@ -14,7 +14,7 @@ const UNANSWERED_SECS: u64 = 10;
 /// A time without watching in which the cluster did not answer, or several members turn out to have been down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterOutage {
-    /// The last member list before it, or the last sample if no leader observed it.
+    /// The last member list before it.
     pub from: UnixTime,
     /// The first sample after it.
     pub until: Option<UnixTime>,

@@ -59,7 +59,7 @@ pub struct Doubt {
 /// A time in which no leader saw the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
-    /// The last sample before it.
+    /// The last member list before it.
     pub from: UnixTime,
     /// The first sample after it.
     pub until: UnixTime,
@@ -103,7 +103,7 @@ impl OutageTracker {
     /// The time since the latest sample, if that is too long ago to count as watching.
     pub fn present_gap(&self, now: UnixTime) -> Option<Gap> {
         let (_, latest) = self.watched?;
-        (now > latest + GAP_SECS).then_some(Gap { from: latest, until: now })
+        (now > latest + GAP_SECS).then_some(Gap { from: self.listed_at.unwrap_or(latest), until: now })
     }
 
     /// Whether `member` is away, or may be, and that is no planned work.
@@ -128,25 +128,27 @@ impl OutageTracker {
         let time = SampleTime(now);
         let gap = self.present_gap(time.now());
         if sample.members.is_empty() {
-            let gap = gap.map(|gap| Gap { from: self.listed_at.unwrap_or(gap.from), ..gap });
             return self.cluster.on_silence(time.now(), gap).into_iter().collect();
         }
         let instances = self.open.iter_mut().flat_map(|outage| &mut outage.instances);
         for instance in instances.filter(|it| it.is_provisional) {
             (instance.end, instance.is_provisional) = (None, false);
         }
-        self.last_gap = gap.or(self.last_gap);
+
         self.listed_at = Some(time.start(sample.age));
         let mut events: Vec<_> = gap.map(OutageEvent::Resumed).into_iter().collect();
         let (first, previous) = self.watched.unwrap_or((time.now(), time.now()));
         self.watched = Some((first.min(time.now()), time.now()));
+        // What a member tells afterwards is compared with the times of samples.
+        let between_samples = gap.map(|gap| Gap { from: previous, ..gap });
+        self.last_gap = between_samples.or(self.last_gap);
         let members: BTreeMap<_, _> = sample.members.iter().map(|member| (&member.name, member)).collect();
 
         let silent: Vec<_> =
             sample.members.iter().filter_map(|member| self.begin_absence(time, previous, member)).collect();
         self.follow_doubts(time, sample);
         self.hindsight.retain(|name, _| members.contains_key(name));
-        self.look_back(time, previous, gap, sample);
+        self.look_back(time, previous, between_samples, sample);
         self.begin_downtimes(time, previous, sample, &members);
         events.extend(self.cluster.on_answer(time.now(), gap, &self.open));
         events.extend(silent.into_iter().map(|index| OutageEvent::Silent(self.open[index].clone())));

@@ -316,7 +316,7 @@ fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back()
     until(|| server.ok(&refusals).json()[0]["reason_code"] == "held");
     let figures = request(server.url.trim_start_matches("http://"), "GET", "/metrics", "").1;
     assert!(figures.contains("apelora_cluster_members_locked_offline 1\n"), "{figures}");
-    assert!(server.ok(&["member", "list"]).out.contains("stays on for noauth: new disk"));
+    assert!(server.ok(&["member", "list"]).out.contains("is locked for noauth: new disk"));
 
     // Without access to Incus, the command cannot end the evacuation. It still releases the lock and prints
     // the remedy.

@@ -63,6 +63,8 @@ fn an_outage_counts_from_the_last_answer_and_not_from_the_last_sample() {
     cluster.uptimes(1_010, None);
     cluster.no_answer(&[1_015, 1_030, 1_045]);
     assert_eq!(cluster.cluster_events(), [(1_001, None)]);
+    cluster.uptimes(1_050, None);
+    assert!(cluster.events.contains(&OutageEvent::Resumed(Gap { from: 1_001, until: 1_050 })));
 }
 
 #[test]
