@@ -50,11 +50,6 @@ def planned_work(site: Site) -> None:
     done = work(site, f"{EVACUATE} --yes")
     assert "\nDELETED: work-build." in done.stdout, done.stdout
     equal((build.where(), build.listed()), ([], None), str(build))
-    # The cluster may try to move the container that its stop has deleted, and give up there.
-    if done.returncode:
-        site.say(f"the deletion ended the evacuation: {done.stdout!r}")
-        expect(done, 1, "m3 is locked, but it was not evacuated", "repeat this command")
-        done = work(site, EVACUATE)
     expect(done, 0, "Running elsewhere: work-web on ", "STOPPED on m3: work-stay.")
     expect(work(site, "stop m3"), 0, "Its instances are back.")
     equal((web.where(), stay.where()), (["m3"], ["m3"]), "where they run after the work")

@@ -7,7 +7,7 @@ use apelora_client::{Client, ClientError};
 use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::MemberState;
-use apelora_fencing::evacuation::{Prediction, Survey, avoidable};
+use apelora_fencing::evacuation::{Prediction, Survey, Whereabouts, avoidable};
 use apelora_fencing::foreign_text::shell_quote;
 use apelora_fencing::recovery::InstanceId;
 use apelora_worker::IncusConfig;
@@ -98,6 +98,29 @@ impl<'a> EvacuationPlan<'a> {
         }
     }
 
+    /// The cluster gives up at an ephemeral instance that its own stop has deleted, so it is then asked again.
+    fn evacuate(&self) -> Result<(), CommandError> {
+        let (incus, member) = (self.incus, &self.before.member);
+        let (deadline, mut deleted) = (Instant::now() + EVACUATION_TIMEOUT, 0);
+        loop {
+            let Err(error) = ask_cluster(evacuate(incus, member, Evacuation::Begin, deadline)) else {
+                return Ok(());
+            };
+            let Ok(after) = ask_cluster(survey(incus, member)) else { return Err(error) };
+            let is_approved =
+                |id: &InstanceId| self.predictions.get(id).is_some_and(|it| it.fate.may_delete());
+            let predictions = after.predict();
+            let may_repeat = !after.is_evacuated
+                && predictions.iter().all(|(id, it)| !it.fate.may_delete() || is_approved(id));
+            let found = InstanceReport::new(&self.before, after).found;
+            let gone =
+                found.iter().filter(|(id, it)| **it == Whereabouts::Deleted && is_approved(id)).count();
+            if !may_repeat || gone <= std::mem::replace(&mut deleted, gone) {
+                return Err(error);
+            }
+        }
+    }
+
     /// Evacuates the member. A failure says where the instances are, and how to go on.
     pub(super) fn run(&self) -> Result<InstanceReport, CommandError> {
         let (incus, member) = (self.incus, &self.before.member);
@@ -112,15 +135,14 @@ impl<'a> EvacuationPlan<'a> {
                 "The cluster evacuates {member}. Moving virtual machines can take minutes."
             )));
         }
-        let result =
-            ask_cluster(evacuate(incus, member, Evacuation::Begin, Instant::now() + EVACUATION_TIMEOUT));
+        let result = self.evacuate();
         if let Err(error) = ask_cluster(settle(incus, member)) {
             warn(&format!("other locked servers may keep scheduler.instance=manual until `{stop}`: {error}"));
         }
         let report = ask_cluster(survey(incus, member)).map(|after| InstanceReport::new(&self.before, after));
         let error = match (result, report) {
-            (Ok(_), Ok(report)) => return Ok(report),
-            (Ok(_), Err(error)) => {
+            (Ok(()), Ok(report)) => return Ok(report),
+            (Ok(()), Err(error)) => {
                 format!("its instances could not be checked: {error}\nRepeat this command")
             }
             (Err(error), Err(_)) => {
