@@ -1,5 +1,10 @@
 //! For each finding, what must be so in the simulated world, or why that world cannot cause it.
 
+#![expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "a method is not generic over the lifetime of its `World`"
+)]
+
 use apelora_api::FindingCode;
 use apelora_fencing::ReasonCode;
 use apelora_fencing::cluster_view::{Healing, NewConnection};
