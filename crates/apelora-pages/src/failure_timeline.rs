@@ -176,7 +176,10 @@ fn steps(clock: Stopwatch<'_>, detail: &MemberDetail) -> Vec<FailureStep> {
 /// Whether one of the latest attempts in this failure has sent a power-off, or may have.
 pub(crate) fn may_have_been_switched_off(detail: &MemberDetail) -> bool {
     let mut own = detail.records.iter().filter(|record| record.incarnation == detail.member.incarnation);
-    own.any(|record| record.way() == Way::PowerOff && record.sent == Some(true))
+    own.any(|record| match record.way() {
+        Way::PowerOff => record.sent == Some(true),
+        Way::Bar => false,
+    })
 }
 
 /// Builds the step for a server that is not proven off.
