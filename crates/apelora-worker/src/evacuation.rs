@@ -101,6 +101,14 @@ pub enum EvacuationError {
     Unknown,
 }
 
+impl EvacuationError {
+    /// Whether the evacuation or the restore may still run, or may have succeeded.
+    #[must_use]
+    pub const fn leaves_outcome_open(&self) -> bool {
+        matches!(self, Self::Incus(_) | Self::Busy(_) | Self::Unknown)
+    }
+}
+
 /// Checks that a member runs, before it is locked for an evacuation. Changes nothing.
 ///
 /// Returns what the evacuation would meet. An evacuated member need not run.

@@ -99,14 +99,14 @@ impl<'a> EvacuationPlan<'a> {
     }
 
     /// The cluster gives up at an ephemeral instance that its own stop has deleted, so it is then asked again.
-    fn evacuate(&self) -> Result<(), CommandError> {
+    async fn evacuate(&self) -> Result<(), EvacuationError> {
         let (incus, member) = (self.incus, &self.before.member);
         let (deadline, mut deleted) = (Instant::now() + EVACUATION_TIMEOUT, 0);
         loop {
-            let Err(error) = ask_cluster(evacuate(incus, member, Evacuation::Begin, deadline)) else {
+            let Err(error) = evacuate(incus, member, Evacuation::Begin, deadline).await else {
                 return Ok(());
             };
-            let Ok(after) = ask_cluster(survey(incus, member)) else { return Err(error) };
+            let Ok(after) = survey(incus, member).await else { return Err(error) };
             let is_approved =
                 |id: &InstanceId| self.predictions.get(id).is_some_and(|it| it.fate.may_delete());
             let predictions = after.predict();
@@ -135,7 +135,7 @@ impl<'a> EvacuationPlan<'a> {
                 "The cluster evacuates {member}. Moving virtual machines can take minutes."
             )));
         }
-        let result = self.evacuate();
+        let result = single_thread_runtime()?.block_on(self.evacuate());
         if let Err(error) = ask_cluster(settle(incus, member)) {
             warn(&format!("other locked servers may keep scheduler.instance=manual until `{stop}`: {error}"));
         }
@@ -145,21 +145,35 @@ impl<'a> EvacuationPlan<'a> {
             (Ok(()), Err(error)) => {
                 format!("its instances could not be checked: {error}\nRepeat this command")
             }
-            (Err(error), Err(_)) => {
-                format!("it was not evacuated: {error}\nMend the cause, and repeat this command")
-            }
-            (Err(error), Ok(report)) => {
-                let mut lines = report.lines(|_| true);
-                lines.push(if report.after.is_evacuated {
-                    format!("It is listed as Evacuated all the same. For a new evacuation, first restore it with `{stop} --evacuate`")
-                } else {
-                    "Mend the cause, and repeat this command".to_owned()
-                });
-                format!("it was not evacuated: {error}\n{}", paragraph(&lines))
-            }
+            (Err(error), report) => describe_failure(&error, report.ok().as_ref(), &stop),
         };
         Err(CommandError::Failed(error))
     }
+}
+
+/// Says what is known after an evacuation's `error`. `stop` is the command that ends the work.
+fn describe_failure(error: &EvacuationError, report: Option<&InstanceReport>, stop: &str) -> String {
+    let (outcome, remedy) = if error.leaves_outcome_open() {
+        (
+            "the outcome of its evacuation is not known",
+            "The evacuation may still run. Repeat this command".to_owned(),
+        )
+    } else if report.is_some_and(|report| report.after.is_evacuated) {
+        let restore = format!("first restore it with `{stop} --evacuate`");
+        (
+            "it was not evacuated",
+            format!("It is listed as Evacuated all the same. For a new evacuation, {restore}"),
+        )
+    } else {
+        ("it was not evacuated", "Mend the cause, and repeat this command".to_owned())
+    };
+    let mut lines = vec![format!("{outcome}: {error}")];
+    match report {
+        Some(report) => lines.extend(report.lines(|_| true)),
+        None => lines.push("Its instances could not be read. Some may have moved or stopped.".to_owned()),
+    }
+    lines.push(remedy);
+    paragraph(&lines)
 }
 
 /// Refuses to evacuate a silent member, whose recovery the lock would stop.
@@ -220,4 +234,18 @@ pub(super) async fn held_members(
         }
     }
     Ok(held)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_evacuation_without_an_answer_is_not_called_failed() {
+        let text = describe_failure(&EvacuationError::Unknown, None, "stop");
+        assert!(text.contains("may still run") && !text.contains("not evacuated"), "{text}");
+        let failed = EvacuationError::Failed { code: 500, text: "full".to_owned() };
+        let text = describe_failure(&failed, None, "stop");
+        assert!(text.contains("not evacuated") && text.contains("Some may have moved"), "{text}");
+    }
 }

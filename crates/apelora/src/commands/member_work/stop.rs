@@ -6,6 +6,7 @@ use apelora_client::api::{Member, MemberDetail, NetworkLease, PowerLock};
 use apelora_client::{Client, ClientError};
 use apelora_fencing::MemberName;
 use apelora_fencing::condition::MemberState;
+use apelora_fencing::evacuation::Survey;
 use apelora_fencing::foreign_text::shell_quote;
 use apelora_worker::IncusConfig;
 use apelora_worker::evacuation::{self, Evacuation, EvacuationError, EvacuationOutcome, settle, survey};
@@ -80,11 +81,13 @@ pub(super) fn run(args: WorkStopArgs, environment: EnvVars) -> Result<(), Comman
     } else {
         text.push_str(&format!(" {}", outlook(&after)));
         if should_restore {
-            let restored =
-                cluster.load(&client).and_then(|incus| restore(&incus, &name, &holds, Approval::new(yes)));
+            let restored = cluster
+                .load(&client)
+                .map_err(RestoreError::NotRequested)
+                .and_then(|incus| restore(&incus, &name, &holds, Approval::new(yes)));
             result = Some(restored.map_err(|error| {
                 CommandError::Failed(format!(
-                    "{}\nIts instances were not brought back: {error}\nRepeat it with `apelora member work stop {quoted} \
+                    "{}\n{error}\nRepeat it with `apelora member work stop {quoted} \
                      --evacuate`, or on a member of the cluster with `incus cluster restore {quoted}` (LXD: `lxc`)",
                     printable(&text)
                 ))
@@ -159,13 +162,41 @@ fn outlook(MemberDetail { member, leader, .. }: &MemberDetail) -> String {
     sentence.to_owned()
 }
 
+/// What is known about a restore that has no checked result.
+#[derive(Debug, thiserror::Error)]
+enum RestoreError {
+    #[error("No restore was requested: {0}")]
+    NotRequested(CommandError),
+    #[error("It is restored, but whether its instances are back could not be read: {0}")]
+    Unchecked(CommandError),
+    #[error("The restore has failed: {0}")]
+    Failed(String),
+    #[error("The outcome of the restore is not known, and it may still run: {0}")]
+    Open(String),
+}
+
 /// Has the cluster restore `member`, and reads where its instances are then.
 fn restore(
     incus: &IncusConfig,
     member: &MemberName,
     holds: &[String],
     approval: Approval,
-) -> Result<(EvacuationOutcome, InstanceReport), CommandError> {
+) -> Result<(EvacuationOutcome, InstanceReport), RestoreError> {
+    let before = approve_restore(incus, member, holds, approval).map_err(RestoreError::NotRequested)?;
+    let deadline = Instant::now() + EVACUATION_TIMEOUT;
+    let result = single_thread_runtime()
+        .map_err(|error| RestoreError::NotRequested(error.into()))?
+        .block_on(evacuation::evacuate(incus, member, Evacuation::End, deadline));
+    judge_restore(result, ask_cluster(survey(incus, member)).map(|after| InstanceReport::new(&before, after)))
+}
+
+/// Returns what the restore will meet, if it may begin.
+fn approve_restore(
+    incus: &IncusConfig,
+    member: &MemberName,
+    holds: &[String],
+    approval: Approval,
+) -> Result<Survey, CommandError> {
     ask_cluster(settle(incus, member))?;
     let before = ask_cluster(survey(incus, member))?;
     if before.is_evacuated {
@@ -181,20 +212,32 @@ fn restore(
         }
         print_message(&printable(&format!("The cluster restores {member}.")));
     }
-    let result = ask_cluster(evacuation::evacuate(
-        incus,
-        member,
-        Evacuation::End,
-        Instant::now() + EVACUATION_TIMEOUT,
-    ));
-    match (result, ask_cluster(survey(incus, member)).map(|after| InstanceReport::new(&before, after))) {
+    Ok(before)
+}
+
+/// Combines the cluster's answer to a restore with the reading after it.
+fn judge_restore(
+    result: Result<EvacuationOutcome, EvacuationError>,
+    report: Result<InstanceReport, CommandError>,
+) -> Result<(EvacuationOutcome, InstanceReport), RestoreError> {
+    match (result, report) {
         (Ok(outcome), Ok(report)) => Ok((outcome, report)),
-        (Ok(_), Err(error)) => {
-            Err(CommandError::Failed(format!("at least, that could not be checked: {error}")))
-        }
+        (Ok(EvacuationOutcome::Done), Err(error)) => Err(RestoreError::Unchecked(error)),
+        (Ok(EvacuationOutcome::Unchanged), Err(error)) => Err(RestoreError::NotRequested(
+            CommandError::Failed(format!("it is not evacuated. Its instances could not be read: {error}")),
+        )),
         (Err(error), report) => {
-            let missing = report.map(|report| report.lines(|found| !found.is_back())).unwrap_or_default();
-            Err(CommandError::Failed(paragraph(&[vec![error.to_string()], missing].concat())))
+            let mut lines = vec![error.to_string()];
+            match report {
+                Ok(report) => lines.extend(report.lines(|found| !found.is_back())),
+                Err(_) => lines.push("Which of its instances are back could not be read.".to_owned()),
+            }
+            let text = paragraph(&lines);
+            Err(if error.leaves_outcome_open() {
+                RestoreError::Open(text)
+            } else {
+                RestoreError::Failed(text)
+            })
         }
     }
 }
@@ -227,4 +270,23 @@ async fn release_locks<'l>(
         client.remove_entry(&lock.node_uuid, &lock.entry_uuid, note).await?;
     }
     Ok(locks.iter().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn instances_that_were_not_read_are_not_called_missing() {
+        for (result, start) in [
+            (Ok(EvacuationOutcome::Done), "It is restored, but"),
+            (Ok(EvacuationOutcome::Unchanged), "No restore was requested"),
+            (Err(EvacuationError::Failed { code: 500, text: "full".to_owned() }), "The restore has failed"),
+            (Err(EvacuationError::Unknown), "The outcome of the restore is not known"),
+        ] {
+            let unread = Err(CommandError::escaped("no answer"));
+            let text = judge_restore(result, unread).map(|_| ()).unwrap_err().to_string();
+            assert!(text.starts_with(start) && text.contains("could not be read"), "{text}");
+        }
+    }
 }
