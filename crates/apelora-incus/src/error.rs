@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use apelora_http::{Cause, HttpError, TlsRefusal};
+use apelora_http::{Cause, HttpError, TimeoutPhase, TlsRefusal};
 
 /// Maximum length of text quoted from a peer, in characters.
 const TEXT_LIMIT: usize = 2000;
@@ -222,6 +222,24 @@ impl IncusError {
                 error.kind() == ErrorKind::ConnectionRefused
             }
             Problem::Refused { code: 503, text, .. } => DAEMON_AWAY.iter().any(|part| text.contains(part)),
+            _ => false,
+        }
+    }
+
+    /// Whether the endpoint was not reached, or fell silent, and the error shows no cause beyond that.
+    #[must_use]
+    pub fn is_silence(&self) -> bool {
+        use ErrorKind::{ConnectionRefused, ConnectionReset, HostUnreachable, NetworkUnreachable, TimedOut};
+        match &self.problem {
+            _ if self.remedy().is_some() => false,
+            Problem::Http(HttpError::Deadline { during, .. }) => *during != TimeoutPhase::Trust,
+            Problem::Http(HttpError::NotSent(cause) | HttpError::MaybeSent { cause, .. }) => match cause {
+                Cause::Connect { error, .. } => matches!(
+                    error.kind(),
+                    ConnectionRefused | ConnectionReset | HostUnreachable | NetworkUnreachable | TimedOut
+                ),
+                _ => matches!(cause, Cause::Closed | Cause::Io(_) | Cause::Abandoned),
+            },
             _ => false,
         }
     }

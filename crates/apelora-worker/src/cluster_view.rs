@@ -12,7 +12,7 @@ use apelora_fencing::cluster_view::{
 };
 use apelora_fencing::ids::ClusterId;
 use apelora_fencing::{BootTime, MemberName, Product};
-use apelora_incus::{HealingSetting, Member, ServerInfo};
+use apelora_incus::{HealingSetting, IncusError, Member, ServerInfo};
 
 /// The failure domain to use if a member has none configured.
 const DEFAULT_FAILURE_DOMAIN: &str = "default";
@@ -200,6 +200,28 @@ pub(crate) fn address(url: &str) -> Option<IpAddr> {
         None => host.rsplit_once(':').map_or(host, |(host, _)| host),
     };
     host.parse().ok()
+}
+
+/// Says why no endpoint gave a member list. An error is quoted only if it shows more than silence.
+pub(crate) fn describe_errors(errors: &[IncusError]) -> String {
+    let (mut causes, mut refusing, mut silent) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    for error in errors {
+        match (error.is_silence(), error.is_daemon_away()) {
+            (false, _) => causes.insert(error.to_string()),
+            (true, true) => refusing.insert(error.endpoint.as_str()),
+            (true, false) => silent.insert(error.endpoint.as_str()),
+        };
+    }
+    let mut parts = Vec::from_iter(causes);
+    for (words, endpoints) in [("connections are refused at", refusing), ("no answer from", silent)] {
+        if !endpoints.is_empty() {
+            parts.push(format!("{words} {}", Vec::from_iter(endpoints).join(", ")));
+        }
+    }
+    if errors.iter().any(IncusError::is_silence) {
+        parts.push("the worker's log has the details".to_owned());
+    }
+    parts.join("; ")
 }
 
 #[cfg(test)]

@@ -177,3 +177,27 @@ fn addresses_of_members_are_read_from_their_urls() {
         assert_eq!(address(url).map(|a| a.to_string()).as_deref(), address_is, "{url}");
     }
 }
+
+#[test]
+fn silence_gets_plain_words_and_other_causes_stay() {
+    use apelora_http::{Cause, HttpError, TimeoutPhase, TlsRefusal};
+    let error = |endpoint: &str, error| IncusError {
+        endpoint: endpoint.to_owned(),
+        request: "GET /1.0".to_owned(),
+        problem: apelora_incus::Problem::Http(error),
+    };
+    let late = || HttpError::Deadline { during: TimeoutPhase::Handshake, sent: false, status: None };
+    let refused = || {
+        let error = std::io::ErrorKind::ConnectionRefused.into();
+        HttpError::NotSent(Cause::Connect { to: String::new(), error })
+    };
+    assert_eq!(
+        describe_errors(&[error("b", late()), error("c", refused()), error("a", late())]),
+        "connections are refused at c; no answer from a, b; the worker's log has the details"
+    );
+    let untrusted = HttpError::Tls(TlsRefusal::ClientCertificate("unknown".to_owned()));
+    for cause in [error("b", untrusted), error("unix:///socket", refused())] {
+        let whole = cause.to_string();
+        assert!(describe_errors(&[error("a", late()), cause]).starts_with(&whole), "{whole}");
+    }
+}

@@ -115,6 +115,8 @@ struct EndpointTable {
     proven: Option<Arc<Client>>,
     /// How new connections fail, if that was logged.
     logged_failure: Option<NewConnection>,
+    /// The endpoints whose silence was logged since the latest member list.
+    logged_silence: BTreeSet<String>,
     /// The member that answers at this host's Unix socket.
     socket_member: Option<MemberName>,
     /// The members of the latest list, with their IP addresses.
@@ -208,9 +210,10 @@ impl IncusCluster {
             self.discover_endpoints(list);
         }
         errors.extend(strangers);
+        self.log_silence(lists.is_empty().then_some(errors.as_slice()));
         let problem = || match errors.is_empty() {
             true => format!("no endpoint answered within {} s", READ_TIMEOUT.as_secs_f32()),
-            false => errors.iter().map(IncusError::to_string).collect::<Vec<_>>().join("; "),
+            false => cluster_view::describe_errors(&errors),
         };
         let (view, second) = cluster_view::choose_two_views(&responses, problem);
         let healing = cluster_view::healing(&responses, self.config.healing_off);
@@ -286,6 +289,20 @@ impl IncusCluster {
             not_alive.into_iter().for_each(|client| drop(responders.send(client)));
         }
         Ok(answers)
+    }
+
+    /// Logs the errors that the status only sums up, once for each endpoint and outage. `None` ends an outage.
+    fn log_silence(&self, errors: Option<&[IncusError]>) {
+        let logged = &mut lock(&self.table).logged_silence;
+        let Some(errors) = errors else {
+            logged.clear();
+            return;
+        };
+        for problem in errors {
+            if problem.is_silence() && logged.insert(problem.endpoint.clone()) {
+                info!(%problem, "an endpoint of the cluster does not answer");
+            }
+        }
     }
 
     /// Names the outcome of the new connections from their errors, if all failed. Logs each change.
