@@ -63,6 +63,12 @@ use crate::config::EnvVars;
 /// Runs a command. `environment` is the complete environment of the process.
 pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), CommandError> {
     #[cfg(feature = "demo")]
+    if let Command::NetworkLease(crate::cli::NetworkLeaseCommand::Show(output)) = &cli.command
+        && let Some(running) = demo::RunningDemo::in_place_of_host(&environment)
+    {
+        return demo::show_lease(&running, output.format, &environment);
+    }
+    #[cfg(feature = "demo")]
     let environment = demo::confine(&cli.command, environment)?;
     match cli.command {
         Command::Status(args) => status::run(args, environment),

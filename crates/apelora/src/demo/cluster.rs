@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use apelora_lab::incus::PoolPlan;
 use apelora_lab::site::{BmcFault, BmcKind, LeaseAgents, MemberPlan, Site, SiteError, SitePlan};
+use apelora_lease::{Roster, Round};
 use apelora_server::{SimulatedServer, Simulation};
 use apelora_worker::network_lease::Agents;
 use tokio::sync::mpsc::UnboundedSender;
@@ -74,6 +75,11 @@ impl DemoCluster {
     /// Returns what the worker asks in place of real agents; `None` if the network lease is off.
     pub(crate) fn agents(&self) -> Option<Arc<dyn Agents>> {
         Some(self.agents.clone()?)
+    }
+
+    /// Returns the roster and the agents' reports; `None` if the network lease is off.
+    pub(crate) fn lease_reports(&self) -> Option<(&Roster, Round)> {
+        self.agents.as_deref().map(DemoAgents::reports)
     }
 
     /// Writes the worker's environment variables to a file in `folder`, and returns the file's path.

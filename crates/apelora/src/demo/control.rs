@@ -10,6 +10,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixListener;
@@ -141,9 +142,9 @@ impl ControlSocket {
     }
 
     /// Serves requests until the future is dropped.
-    pub(crate) async fn serve(
+    pub(crate) async fn serve<R: DeserializeOwned + Send + 'static>(
         &self,
-        handle: impl Fn(ControlRequest) -> ControlResponse + Clone + Send + 'static,
+        handle: impl Fn(R) -> ControlResponse + Clone + Send + 'static,
     ) {
         let mut connections = JoinSet::new();
         loop {
@@ -162,9 +163,9 @@ impl ControlSocket {
 }
 
 /// Handles the request of one connection.
-async fn serve_connection(
+async fn serve_connection<R: DeserializeOwned>(
     mut stream: tokio::net::UnixStream,
-    handle: impl Fn(ControlRequest) -> ControlResponse,
+    handle: impl Fn(R) -> ControlResponse,
 ) {
     let mut line = String::new();
     let (reader, mut writer) = stream.split();
@@ -196,7 +197,7 @@ impl Drop for ControlSocket {
 pub(crate) fn send(
     folder: &Path,
     port: Option<u16>,
-    request: &ControlRequest,
+    request: &impl Serialize,
 ) -> Result<ControlResponse, ControlError> {
     let (socket, mut stream) = connect(folder, port)?;
     let exchange = |stream: &mut UnixStream| {
@@ -312,7 +313,7 @@ mod tests {
             let control = ControlSocket::open(&folder, port).unwrap();
             demos.push(tokio::spawn(async move {
                 control
-                    .serve(move |request| {
+                    .serve(move |request: ControlRequest| {
                         ControlResponse::Done(format!("{:?} {} at {port}", request.event, request.member))
                     })
                     .await;

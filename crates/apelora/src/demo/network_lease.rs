@@ -37,6 +37,11 @@ impl DemoAgents {
         });
         this
     }
+
+    /// Returns the roster, and what the agents report now. It orders nothing.
+    pub(super) fn reports(&self) -> (&Roster, Round) {
+        (self.0.roster(), self.0.ask(&Orders::default()))
+    }
 }
 
 impl fmt::Debug for DemoAgents {

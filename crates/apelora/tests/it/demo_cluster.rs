@@ -340,7 +340,9 @@ fn printed_commands_stay_in_the_demo() {
         let output = typed(demo.temporary.path(), line);
         assert_eq!(output.code, 0, "{line}: {output:?}");
     }
-    for line in ["network-lease show", "host list", "config show"] {
+    let lease = typed(demo.temporary.path(), "network-lease show");
+    assert!(lease.code == 0 && lease.out.contains("`apelora demo --network-lease`"), "{lease:?}");
+    for line in ["network-lease disable", "host list", "config show"] {
         assert!(typed(demo.temporary.path(), line).err.contains("talks to the demo"), "{line}");
     }
     // Another user does not find the demo's files.

@@ -83,6 +83,14 @@ impl RunningDemo {
         Self::serving(&ClientUser::config_or_cloud(environment, settings, |_| {}).ok()?, environment)
     }
 
+    /// Finds the demo for which a command is meant that would otherwise work on this host.
+    pub(in crate::commands) fn in_place_of_host(environment: &EnvVars) -> Option<Self> {
+        // A demo that has taken the usual port must not get between a real host and its operator.
+        let is_real_host = is_set(environment, "APELORA_CONFIG")
+            || Installation::new(environment).file("apelora.toml").exists();
+        Self::addressed_by(environment).filter(|_| is_set(environment, "APELORA_ENDPOINT") || !is_real_host)
+    }
+
     pub(super) fn url(&self) -> &str {
         &self.url
     }
@@ -143,9 +151,10 @@ impl RunningDemo {
 /// # Errors
 /// Fails if the command is meant for a demo, which has nothing for it to work on.
 pub(in crate::commands) fn confine(command: &Command, environment: EnvVars) -> Result<EnvVars, CommandError> {
-    let is_set = |wanted: &str| environment.iter().any(|(name, _)| name == wanted);
     let is_simulated = match command {
-        Command::Bmc(command) if lacks_own_settings(command) && !is_set("APELORA_BMC_MAP") => true,
+        Command::Bmc(command) if lacks_own_settings(command) && !is_set(&environment, "APELORA_BMC_MAP") => {
+            true
+        }
         Command::Setup(_)
         | Command::Host(_)
         | Command::Config(_)
@@ -154,10 +163,7 @@ pub(in crate::commands) fn confine(command: &Command, environment: EnvVars) -> R
         | Command::NetworkLease(_) => false,
         _ => return Ok(environment),
     };
-    // A demo that has taken the usual port must not get between a real host and its operator.
-    let is_real_host =
-        is_set("APELORA_CONFIG") || Installation::new(&environment).file("apelora.toml").exists();
-    match RunningDemo::addressed_by(&environment).filter(|_| is_set("APELORA_ENDPOINT") || !is_real_host) {
+    match RunningDemo::in_place_of_host(&environment) {
         None => Ok(environment),
         Some(demo) if is_simulated => Ok(demo.environment(environment)),
         Some(demo) => Err(CommandError::escaped(format_args!(
@@ -166,6 +172,10 @@ pub(in crate::commands) fn confine(command: &Command, environment: EnvVars) -> R
             demo.url
         ))),
     }
+}
+
+fn is_set(environment: &[(OsString, OsString)], wanted: &str) -> bool {
+    environment.iter().any(|(name, _)| name == wanted)
 }
 
 /// Whether `command` takes all its settings from the host.

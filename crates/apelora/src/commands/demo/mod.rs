@@ -20,6 +20,7 @@ use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::watch;
 
 pub(super) use self::confinement::{RunningDemo, confine};
+pub(super) use self::control::show_lease;
 use super::cluster_settings::{DEMO_DATABASE, DEMO_FOLDER_PREFIX};
 use super::{server, worker};
 use crate::cli::DemoArgs;
@@ -114,7 +115,7 @@ async fn serve(
     };
     tokio::select! {
         _ = async { tokio::join!(processes, stop) } => {}
-        () = control.serve(move |request| handler.handle(&request)) => {}
+        () = control.serve(move |request: control::Request| control::answer(&handler, &request)) => {}
     }
     // Print the worker's last messages.
     let _ = tokio::time::timeout(Duration::from_secs(1), printer).await;

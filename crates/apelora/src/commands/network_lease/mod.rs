@@ -9,7 +9,7 @@ mod layout;
 mod networks;
 pub(super) mod orphaned;
 pub(super) mod release;
-mod show;
+pub(super) mod show;
 
 use std::process::Command;
 use std::time::Duration;

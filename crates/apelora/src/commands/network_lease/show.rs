@@ -7,7 +7,7 @@ use apelora_lease::roster::Member;
 use apelora_lease::{Phase, Roster, Round, Standing, Valve};
 use apelora_worker::network_lease::read_roster;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::command_error::CommandError;
 use crate::config::{EnvVars, Installation};
@@ -38,12 +38,23 @@ pub(super) fn run(format: Format, environment: &EnvVars) -> Result<(), CommandEr
     let roster = read_roster(&Installation::new(environment).file(FILE)).map_err(CommandError::escaped)?;
     let active = roster.as_ref().filter(|roster| roster.phase != Phase::Off);
     let round = active.map(super::ask).transpose()?;
-    let rows = active.zip(round.as_ref()).map(|(roster, round)| rows(roster, round)).unwrap_or_default();
+    let (text, json) = render(roster.as_ref(), round.as_ref(), terminal_width());
+    print(format, &text, &json)
+}
+
+/// Returns the output as text and as JSON. `round` is `None` while the lease is off.
+pub(in crate::commands) fn render(
+    roster: Option<&Roster>,
+    round: Option<&Round>,
+    width: Option<usize>,
+) -> (String, Value) {
+    let active = roster.filter(|_| round.is_some());
+    let rows = active.zip(round).map(|(roster, round)| rows(roster, round)).unwrap_or_default();
     let json = json!({
-        "phase": roster.as_ref().map(|it| it.phase), "generation": roster.as_ref().map(|it| it.generation),
+        "phase": roster.map(|it| it.phase), "generation": roster.map(|it| it.generation),
         "port": active.map(|it| it.port), "open_ports": active.map_or(&[][..], |it| &it.open_ports), "members": rows,
     });
-    let mut text = hanging_indent("", &headline(roster.as_ref()), terminal_width());
+    let mut text = hanging_indent("", &headline(roster), width);
     if !rows.is_empty() {
         let table = Table::new(&rows)
             .column("Member", Fit::Full, |row| row.name)
@@ -51,9 +62,9 @@ pub(super) fn run(format: Format, environment: &EnvVars) -> Result<(), CommandEr
             .column("Valve", Fit::Full, |row| row.valve.map_or("no answer", Valve::text))
             .column("Its peers say", Fit::Full, |row| row.standing.replace('_', " "))
             .if_any("Notes", Fit::Wrap, notes);
-        text += &format!("\n\n{}", table.render(terminal_width()));
+        text += &format!("\n\n{}", table.render(width));
     }
-    print(format, &text, &json)
+    (text, json)
 }
 
 fn headline(roster: Option<&Roster>) -> String {
