@@ -120,6 +120,10 @@ pub fn instances(facts: &Facts<'_>) -> Instances {
         let is_recovered = protection.is_some_and(|protection| protection.covers(instance));
         let tie = facts.watch.usable().and_then(|leading| layout::tie_of(leading.layout, instance));
         let activity = instance.status.activity.clone().filter(|_| current);
+        let awaits_proof = matches!(causes.and_then(|all| all.first()), Some(Cause::Away(_)))
+            && instance.status.step.is_none()
+            && instance.status.target.is_some()
+            && facts.members().any(|server| server.name == instance.member && !server.is_off());
         PlacedInstance {
             project: instance.status.project.clone(),
             name: instance.status.name.clone(),
@@ -142,6 +146,9 @@ pub fn instances(facts: &Facts<'_>) -> Instances {
                         && instance.status.target.is_some() =>
                 {
                     format!("{} But {} is not protected: {cause}.", instance.status.sentence, instance.member)
+                }
+                _ if awaits_proof => {
+                    format!("{} But {} must first be proven off.", instance.status.sentence, instance.member)
                 }
                 _ => tie.map_or_else(|| instance.status.sentence.clone(), layout::instance_sentence),
             },

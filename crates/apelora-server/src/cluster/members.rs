@@ -1,5 +1,6 @@
 //! Handlers for members: the list, a single member, and the latest decision with its input.
 
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use apelora_api::{
@@ -310,6 +311,10 @@ fn instances(
     inventory: &[StoredInstance],
 ) -> Vec<Instance> {
     let planned = snapshot.verdict(name).map(|verdict| verdict.instances.as_slice()).unwrap_or_default();
+    // Only the verdict knows whether a plan would be carried out.
+    let judged = snapshot.judge(apelora_verdict::instances).instances;
+    let own = judged.iter().filter(|it| it.member == name.as_str());
+    let outlooks: BTreeMap<_, _> = own.map(|it| ((&it.project, &it.name), it.sentence.as_str())).collect();
     let mut merged: Vec<Instance> = planned
         .iter()
         .map(|item| Instance {
@@ -317,7 +322,10 @@ fn instances(
             name: item.name.clone(),
             plan: Some(item.plan.clone()),
             target: item.target.as_ref().map(ToString::to_string),
-            sentence: item.sentence.clone(),
+            sentence: match outlooks.get(&(&item.project, &item.name)) {
+                Some(&outlook) if item.step.is_none() => outlook.to_owned(),
+                _ => item.sentence.clone(),
+            },
             recovery: None,
         })
         .collect();

@@ -65,3 +65,10 @@ fn a_lock_and_its_end_count_before_the_leader_has_seen_them() {
     cluster.assert(2, false, "s2 is silent. web is down.");
     assert_eq!(cluster.findings()[0], "silent s2");
 }
+
+#[test]
+fn the_plan_of_a_locked_server_is_no_promise() {
+    let cluster = locked_after_failure(MemberState::Locked, Some(instance("web", "s2")));
+    let listed = cluster.judge(None, instances).instances;
+    assert_eq!(listed[0].sentence, "It would move. But s2 must first be proven off.");
+}

@@ -251,6 +251,7 @@ fn members_are_listed_shown_and_explained() {
         "\nBMC          redfish at https://s2.bmc (no UUID; APELORA_BMC_SECRET_S2)\n",
         "\nprotected  no: it is silent\n",
         "\nInstances\n",
+        "But s2 must first be proven off.",
         "no route",
     ] {
         assert!(shown.contains(part), "{part:?} in {shown}");
