@@ -1,7 +1,7 @@
 //! Answers whether anything is down now: servers that have failed or are in planned work, and their instances.
 
 use apelora_api::{Activity, Finding, FindingCode as Code, FindingKind, Level, NetworkLease};
-use apelora_fencing::condition::MemberState;
+use apelora_fencing::condition::{MemberState, persistent_reason_text};
 use apelora_fencing::foreign_text::{quotable, shell_quote};
 use apelora_fencing::status::InstanceStatus;
 use apelora_fencing::{Product, ReasonCode};
@@ -9,6 +9,7 @@ use apelora_fencing::{Product, ReasonCode};
 use crate::facts::{CurrentPass, Facts, Server};
 use crate::findings::{Draft, call, finding, remedy_on};
 use crate::instances::{Placed, has_activity, is_restarting, label};
+use crate::missing_view::may_have_valve;
 use crate::text::Names;
 
 pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, placed: &[Placed<'_>]) -> Vec<Finding> {
@@ -159,13 +160,28 @@ fn locked_and_silent(server: &Server<'_>, down: &Names, predicate: &str) -> Draf
         "{name} {predicate}.{} The lock keeps Apelora from switching it off{or_bar}. Its instances still restart elsewhere \
          if there is another proof{example}. {}",
         down_meanwhile(down),
-        Code::LockedAndSilent.kind().remedy_for(name.as_str())
+        remedy_under_lock(server)
     );
     let after_shutdown = (!server.has_failed)
         .then(|| format!("After a clean shutdown: `apelora member end-boot {}`.", shell_quote(name)));
     finding(Code::LockedAndSilent, sentence)
         .followed_by(after_shutdown)
         .needing_person_if(server.condition.needs_person)
+}
+
+/// Advises the end of the lock only if a power-off or a bar may follow.
+fn remedy_under_lock(server: &Server<'_>) -> String {
+    let usual = Code::LockedAndSilent.kind().remedy_for(server.name.as_str());
+    let failed_check = server.status.and_then(|status| status.check.as_ref()?.reason.as_ref()?.known());
+    let obstacle = server.lacks_bmc().then_some(ReasonCode::NotMapped).or(failed_check);
+    let Some(cause) = obstacle.and_then(persistent_reason_text) else { return usual };
+    let confirm =
+        format!("If you see that it is off: `apelora member confirm-off {}`.", shell_quote(server.name));
+    if server.status.and_then(|status| status.network_lease.as_ref()).is_some_and(may_have_valve) {
+        format!("{usual} It can then at most be cut off, because {cause}. {confirm}")
+    } else {
+        format!("Ending the lock would not switch it off, because {cause}. Ask who works there. {confirm}")
+    }
 }
 
 fn down_meanwhile(down: &Names) -> String {

@@ -118,7 +118,7 @@ fn is_silent(lease: &NetworkLeaseStatus) -> bool {
 }
 
 /// Whether no report rules a valve out.
-fn may_have_valve(lease: &NetworkLeaseStatus) -> bool {
+pub(crate) fn may_have_valve(lease: &NetworkLeaseStatus) -> bool {
     let valve = lease.valve.as_ref().or(lease.last_valve.as_ref()).and_then(OpenEnum::known);
     !lease.is_released && !matches!(valve, Some(Valve::Released | Valve::OpenedByHand | Valve::NotEnrolled))
 }

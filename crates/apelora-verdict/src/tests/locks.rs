@@ -1,5 +1,8 @@
 //! The verdict on servers that are locked after a failure, or evacuated.
 
+use apelora_fencing::network_lease::NetworkLeaseStatus;
+use apelora_fencing::status::CheckStatus;
+
 use super::*;
 
 /// s2 has failed, and was then locked. `down` are its instances.
@@ -71,4 +74,22 @@ fn the_plan_of_a_locked_server_is_no_promise() {
     let cluster = locked_after_failure(MemberState::Locked, Some(instance("web", "s2")));
     let listed = cluster.judge(None, instances).instances;
     assert_eq!(listed[0].sentence, "It would move. But s2 must first be proven off.");
+}
+
+#[test]
+fn no_power_off_is_advised_through_a_dead_bmc() {
+    let lease =
+        |valve: &str| NetworkLeaseStatus { last_valve: Some(valve.into()), ..NetworkLeaseStatus::default() };
+    for (lease, may_be_barred) in
+        [(None, false), (Some(lease("released")), false), (Some(lease("open")), true)]
+    {
+        let mut cluster = locked_after_failure(MemberState::Locked, Some(instance("web", "s2")));
+        let s2 = &mut cluster.member("s2").status;
+        s2.check =
+            Some(CheckStatus { age_ms: 0, reason: Some("bmc_unreachable".into()), detail: String::new() });
+        s2.network_lease = lease;
+        let text = cluster.verdict().findings.remove(0).sentence;
+        assert!(text.contains("its BMC cannot be reached") && text.contains("confirm-off s2"), "{text}");
+        assert_eq!(text.contains("--switch-off"), may_be_barred, "{text}");
+    }
 }

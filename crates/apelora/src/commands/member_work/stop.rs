@@ -128,9 +128,18 @@ fn require_running(member: &Member) -> Result<(), CommandError> {
         } else {
             "at once, even while it boots"
         };
+        let caveat = if member.provider.is_none() || member.check.as_ref().is_some_and(|check| !check.good) {
+            format!(
+                ". That releases the lock, but no BMC is known to work for a power-off. If you see that it is off: \
+                 `apelora member confirm-off {}`",
+                shell_quote(name)
+            )
+        } else {
+            String::new()
+        };
         return Err(CommandError::escaped(format_args!(
             "{name} is not Online: without its lock, Apelora may switch it off {when}. Wait until `apelora member list` \
-             says that it is running, and repeat this. If it has failed and nobody works on it, add --switch-off"
+             says that it is running, and repeat this. If it has failed and nobody works on it, add --switch-off{caveat}"
         )));
     }
     if member.is_evacuated() && member.condition.state == MemberState::Silent {
