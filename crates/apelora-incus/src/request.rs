@@ -1,6 +1,6 @@
 //! The requests to Incus.
 
-use apelora_http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
+use apelora_http::header::{ACCEPT, CONTENT_TYPE, HeaderValue, IF_MATCH};
 use apelora_http::{Method, Request};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
@@ -27,7 +27,7 @@ pub(crate) enum ApiRequest<'a> {
     Members,
     MemberState { member: &'a str },
     Member { member: &'a str },
-    SetMember { member: &'a str, settings: &'a MemberSettings },
+    SetMember { member: &'a str, settings: &'a MemberSettings, etag: Option<&'a HeaderValue> },
     Hardware { member: &'a str },
     Instances,
     Instance { project: &'a str, name: &'a str },
@@ -106,9 +106,12 @@ impl ApiRequest<'_> {
     /// Builds the HTTP request. Rejects unsafe names, such as `..`, that could select the wrong resource.
     pub(crate) fn to_http(self) -> Result<Request, Problem> {
         self.check_names()?;
-        let request = Request::new(self.method(), &self.path())
+        let mut request = Request::new(self.method(), &self.path())
             .header(ACCEPT, HeaderValue::from_static("application/json"))
             .response_limit(self.max_answer_bytes());
+        if let Self::SetMember { etag: Some(etag), .. } = self {
+            request = request.header(IF_MATCH, etag.clone());
+        }
         let body = match self {
             Self::Move { live, .. } => format!(r#"{{"migration":true,"live":{live}}}"#),
             Self::Start { stateful: false, .. } => r#"{"action":"start","timeout":-1}"#.to_owned(),

@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use apelora_http::header::{ETAG, HeaderValue};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::Instant;
 
 use super::Client;
-use crate::error::IncusError;
+use crate::envelope::{self, Content};
+use crate::error::{IncusError, Problem, invalid_answer};
 use crate::request::ApiRequest;
+use crate::strict_json::JsonObject;
 
 /// The descriptions of the operations that evacuate and restore a member. The member itself runs them.
 const DESCRIPTIONS: [&str; 2] = ["Evacuating cluster member", "Restoring cluster member"];
@@ -19,6 +22,9 @@ const SCHEDULER: &str = "scheduler.instance";
 const CLOSED_FOR: &str = "user.apelora.closed_for";
 /// The earlier value of [`SCHEDULER`], if it had one.
 const EARLIER_SCHEDULER: &str = "user.apelora.scheduler";
+
+/// How often a change of a member is tried while others change it too.
+const CHANGE_ATTEMPTS: u32 = 3;
 
 /// The description of a member. A change must send the roles, the groups and the rest back.
 #[derive(Debug, Serialize, Deserialize)]
@@ -95,20 +101,44 @@ impl Client {
         self.change_member(member, reopen, deadline).await
     }
 
-    /// Writes a member's configuration back if `change` alters it.
+    /// Writes a member's configuration back if `change` alters it. Begins anew if somebody else has changed it meanwhile.
     async fn change_member(
         &self,
         member: &str,
-        change: impl FnOnce(&mut BTreeMap<String, String>),
+        change: impl Fn(&mut BTreeMap<String, String>),
         deadline: Instant,
     ) -> Result<(), IncusError> {
-        let mut settings: MemberSettings = self.get_object(ApiRequest::Member { member }, deadline).await?.0;
-        let config = settings.config.get_or_insert_default();
-        let before = config.clone();
-        change(config);
-        if *config != before {
-            self.send::<IgnoredAny>(ApiRequest::SetMember { member, settings: &settings }, deadline).await?;
+        let mut attempt = 1;
+        loop {
+            let read = ApiRequest::Member { member };
+            let (mut settings, etag) =
+                self.tagged_settings(read, deadline).await.map_err(|problem| self.error(read, problem))?;
+            let config = settings.config.get_or_insert_default();
+            let before = config.clone();
+            change(config);
+            if *config == before {
+                return Ok(());
+            }
+            let write = ApiRequest::SetMember { member, settings: &settings, etag: etag.as_ref() };
+            match self.send::<IgnoredAny>(write, deadline).await {
+                Err(error) if error.code() == Some(412) && attempt < CHANGE_ATTEMPTS => attempt += 1,
+                result => return result.map(|_| ()),
+            }
         }
-        Ok(())
+    }
+
+    /// Reads a member with its `ETag`. That covers only the writable fields, so a heartbeat does not change it.
+    async fn tagged_settings(
+        &self,
+        request: ApiRequest<'_>,
+        deadline: Instant,
+    ) -> Result<(MemberSettings, Option<HeaderValue>), Problem> {
+        let answer = self.0.send(request.to_http()?, deadline).await.map_err(Problem::Http)?;
+        let content: Content<JsonObject<MemberSettings>> =
+            envelope::parse_answer(&answer, request.ignores_http_status())?;
+        match content {
+            Content::Sync(JsonObject(settings)) => Ok((settings, answer.headers.get(ETAG).cloned())),
+            Content::Async(_) => Err(invalid_answer("type", "async, where sync was expected")),
+        }
     }
 }

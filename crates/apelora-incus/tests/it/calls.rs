@@ -202,3 +202,24 @@ async fn a_call_that_hangs_delays_no_other() {
     assert_eq!(summary::members(&client.members(far_deadline()).await.unwrap()), "m1 Online");
     assert_eq!(peer.connections(), 3);
 }
+
+#[expect(clippy::disallowed_methods, reason = "the client's own test")]
+#[tokio::test]
+async fn a_simultaneous_change_of_a_member_is_kept() {
+    let reads = AtomicU64::new(0);
+    let peer = Peer::new(move |request| match request.method.as_str() {
+        "GET" => {
+            let version = reads.fetch_add(1, Ordering::Relaxed).to_string();
+            let body = envelope(&json!({"config": {"user.version": version}})).to_string();
+            let headers = format!("application/json\r\nETag: \"{version}\"");
+            Reply::Keep(http_response(200, &headers, body.as_bytes()))
+        }
+        _ if request.head.contains("if-match: \"1\"") => sync(&json!({})),
+        _ => error(412, "changed meanwhile"),
+    });
+    let client = pipe_client(&peer);
+    client.close_target("m1", "m2", far_deadline()).await.unwrap();
+    assert!(peer.requests()[3].body.contains(r#""user.version":"1""#));
+    let refused = client.close_target("m1", "m2", far_deadline()).await.unwrap_err();
+    assert_eq!((refused.code(), peer.requests().len()), (Some(412), 10));
+}
