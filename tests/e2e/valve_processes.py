@@ -150,8 +150,9 @@ def a_shutdown_without_a_release_reboots_before_the_tables_go() -> None:
 def a_member_that_loses_nft_is_released_with_an_open_valve() -> None:
     with armed() as site:
         s1, since = site.s1, time.time()
-        s1.sh(HIDE_NFT)
-        s1.signal("KILL", "nft")
+        agent, nft = s1.pid("agent"), s1.pid("nft")
+        # An agent that ran meanwhile could miss the program, and be released before the process is lost.
+        s1.sh(f"kill -STOP {agent} && {HIDE_NFT} && kill -KILL {nft} && kill -CONT {agent}")
         s1.is_hindered("install the package nftables")
         s1.becomes("released")
         never_closes(site, since)
