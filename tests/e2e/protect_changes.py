@@ -250,6 +250,8 @@ def the_report_names_every_host_and_no_secret(lab: Lab) -> None:
 def a_removed_host_can_neither_read_nor_change_anything(lab: Lab) -> None:
     gone, first = plain_member(lab), workers(lab)[0]
     lab.cluster.script("kill", gone.name)
+    # Incus can refuse to remove a dead member that it still lists as Online.
+    wait(lambda: (lab.cluster.statuses(first.name) or {}).get(gone.name) == "Offline", f"{gone.name} is Offline")
     lab.cluster.remove(gone.name)
     with one_change(first) as job:
         job.type(first, f"apelora host remove {gone.name} --yes")
