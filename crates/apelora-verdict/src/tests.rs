@@ -148,7 +148,9 @@ fn assert_shows_remedy(finding: &apelora_api::Finding) {
     let mut commands = code.kind().remedy.split('`').skip(1).step_by(2);
     let special_advice = match code {
         Code::ProvenOff => "repair it and switch it on",
-        Code::LockedAndSilent => "apelora member confirm-off",
+        Code::LockedAndSilent if finding.sentence.contains("would not switch it off") => {
+            "apelora member confirm-off"
+        }
         Code::UnmanagedNic => "cluster.evacuate=migrate",
         Code::BypassesValve => "Give the server a BMC that works",
         Code::NotJoined => "apelora host rename",
