@@ -16,8 +16,10 @@ use tokio::time::Instant;
 
 use crate::peers::{OPERATOR, REVERSED, RFC, SMBIOS, fence, is_mapped, soon, target};
 
-/// Short timeouts. They suffice because loopback loses no datagrams unless a test injects a fault.
-const TIMERS: Timers = Timers { step: Duration::from_millis(100), ..Timers::DEFAULT };
+/// Where an answer is expected. A handshake that times out on a busy machine leaves its session open on the BMC.
+const TIMERS: Timers = Timers::DEFAULT;
+/// Only where no answer can come in time.
+const IMPATIENT: Timers = Timers { step: Duration::from_millis(100), ..Timers::DEFAULT };
 
 fn bmc() -> IpmiBmc {
     bmc_with_level(Level::Operator)
@@ -92,15 +94,16 @@ async fn faults_of_the_session_are_refused() {
         (IpmiFault::RefusesSuites(0x12), "status 12, illegal parameter"),
         (IpmiFault::OffersSuiteZero, "answered cipher suite 0"),
         (IpmiFault::Unprotected, "not both authenticated and encrypted"),
-        (IpmiFault::Slow(TIMERS.step * 10), "no usable Open Session Response in 3 tries"),
+        (IpmiFault::Slow(IMPATIENT.step * 10), "no usable Open Session Response in 3 tries"),
     ] {
         let (bmc, _listening, target) = faulty(fault.clone()).await;
-        let error = open(&target).await.unwrap_err().to_string();
+        let timers = if matches!(fault, IpmiFault::Silent | IpmiFault::Slow(_)) { IMPATIENT } else { TIMERS };
+        let error = Conversation::open(&target, timers, soon()).await.unwrap_err().to_string();
         assert!(error.contains(expected), "{fault:?}: {error}");
         assert_eq!(bmc.power_offs(), 0);
     }
     let (_bmc, _listening, full) = faulty(IpmiFault::NoSlot).await;
-    let deadline = Instant::now() + Duration::from_millis(500);
+    let deadline = Instant::now() + Duration::from_millis(2500);
     assert_eq!(Conversation::open(&full, TIMERS, deadline).await.unwrap_err(), IpmiError::NoFreeSession);
 }
 
