@@ -75,6 +75,7 @@ impl Case {
         });
         let asked = all_checks.iter().filter_map(|check| match check {
             Check::Command { command, .. } | Check::ExitCode { command, .. } => Some(command.tenant),
+            Check::Verdict { .. } => Some(false),
             _ => None,
         });
         let all: Vec<bool> = commands.chain(asked).collect();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_nights::{Action, Case, Check, Line, Step};
+use apelora_nights::{Action, Case, Check, Command, Line, Step};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep};
 
@@ -165,7 +165,7 @@ fn clip(text: &str) -> String {
 }
 
 fn poll_interval(check: &Check) -> Duration {
-    if matches!(check, Check::Command { .. } | Check::ExitCode { .. }) {
+    if matches!(check, Check::Command { .. } | Check::ExitCode { .. } | Check::Verdict { .. }) {
         COMMAND_INTERVAL
     } else {
         POLL_INTERVAL
@@ -223,7 +223,12 @@ async fn mismatch(harness: &Harness, check: &Check, since_last_step: bool) -> Re
     let unless = |condition: bool, state: String| Ok((!condition).then_some(state));
     match check {
         Check::Site(condition) => Ok(observation::mismatch(harness, condition).await),
-        Check::Member(..) | Check::Verdict { .. } | Check::PersonNeeded(_) => Err(ONLY_VIRTUAL.to_owned()),
+        Check::Member(..) | Check::PersonNeeded(_) => Err(ONLY_VIRTUAL.to_owned()),
+        Check::Verdict { text, says } => {
+            let status = Command { tenant: false, arguments: vec!["status".to_owned()] };
+            let verdict = harness.command(&status).await?.text();
+            unless(verdict.contains(text) == *says, format!("it says: {verdict}"))
+        }
         Check::Says { worker, text } => {
             let said = harness.log_lines(*worker, since_last_step);
             unless(said.iter().any(|line| line.contains(text)), "it did not say so".to_owned())
