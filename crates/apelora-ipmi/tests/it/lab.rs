@@ -16,9 +16,10 @@ use tokio::time::Instant;
 
 use crate::peers::{OPERATOR, REVERSED, RFC, SMBIOS, fence, is_mapped, soon, target};
 
-/// Where an answer is expected. A handshake that times out on a busy machine leaves its session open on the BMC.
+/// The timers for tests that expect an answer. With shorter ones, a handshake can time out on a busy machine,
+/// which leaves its session open on the BMC.
 const TIMERS: Timers = Timers::DEFAULT;
-/// Only where no answer can come in time.
+/// The timers for tests in which no answer can come in time.
 const IMPATIENT: Timers = Timers { step: Duration::from_millis(100), ..Timers::DEFAULT };
 
 fn bmc() -> IpmiBmc {
