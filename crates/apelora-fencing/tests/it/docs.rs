@@ -69,6 +69,15 @@ fn the_table_of_proofs_is_that_of_the_rules() {
 }
 
 #[test]
+fn every_proof_is_defined() {
+    let page = page("fencing.md");
+    for kind in ProofKind::ALL {
+        let row = format!("\n| `{}` | ", kind.as_str());
+        assert!(page.contains(&row), "docs/fencing.md lacks the row{row}");
+    }
+}
+
+#[test]
 fn every_guard_is_documented() {
     let page = page("fencing.md");
     let decision = decide(&crate::guards::eligible_world(), &Limits::PRODUCTION);
