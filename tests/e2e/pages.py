@@ -374,6 +374,31 @@ def keyboard():
         equal(page.complaints, [], 'complaints')
 
 
+def manual():
+    """The manual is searched on a phone without the script, and its samples of output are not cut off."""
+    with Pages() as demo:
+        plain = demo.open(viewport=PHONE, java_script_enabled=False)
+        plain.goto('/ui/docs/')
+        plain.get_by_label('Search the documents').fill('certificate_ends')
+        plain.get_by_label('Search the documents').press('Enter')
+        plain.locator('.results').get_by_role('link', name='The codes').click()
+        expect(plain.locator('tr:target')).to_contain_text('certificate_ends')
+        expect(plain.locator('tr:target')).to_be_in_viewport()
+
+        page = demo.open()
+        page.goto('/ui/docs/search?text=closed+valves')
+        expect(page.locator('.results mark').first).to_be_visible()
+        looks_good(page, SHOTS / 'search', full=False)
+        page.goto('/ui/docs/runbooks/night')
+        looks_good(page, SHOTS / 'runbook', full=False)
+        cut_off = 'lines => lines.filter(line => line.scrollWidth > line.clientWidth).map(line => line.textContent)'
+        expect(page.locator('pre span').first).to_be_visible()
+        equal(page.locator('pre span').evaluate_all(cut_off), [], 'lines that are cut off')
+        page.set_viewport_size(PHONE)
+        equal(page.locator('pre span:not(.aligned)').evaluate_all(cut_off), [], 'sentences that are cut off on a phone')
+        equal(page.complaints, [], 'complaints')
+
+
 def another_site():
     """A web page of another site changes nothing, neither by a form nor by a request to the API."""
     with Pages() as demo:
@@ -396,4 +421,4 @@ if __name__ == '__main__':
             ('the lock that stops a countdown', countdown), ('a planned reboot', planned_reboot),
             ('what a person changes', changes), ('the keyboard alone', keyboard),
             ('many holds', many_holds), ('times in the zone of the browser', local_times),
-            ('a web page of another site', another_site)], at_once=2)
+            ('the manual and its search', manual), ('a web page of another site', another_site)], at_once=2)

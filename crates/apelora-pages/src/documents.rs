@@ -2,6 +2,9 @@
 //!
 //! They need no authentication, so users can read them even when they cannot log in.
 
+mod code_block;
+pub(crate) mod search;
+
 use maud::{Markup, PreEscaped, html};
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
@@ -21,6 +24,7 @@ pub fn document(viewer: &Viewer, path: &str) -> Option<String> {
     let events = parse(markdown);
     let title = headings(&events).into_iter().next().map(|heading| heading.text).unwrap_or_default();
     let content = html! {
+        (search::form(""))
         div.documents {
             article.card { (render(file, events)) }
             @if *file != SUMMARY { nav aria-label="Documents" { (table_of_contents(file)) } }
@@ -118,9 +122,28 @@ fn render(file: &str, mut events: Vec<Event<'_>>) -> Markup {
         Event::Html(_) | Event::InlineHtml(_) => false,
         _ => true,
     });
+    code_block::split_lines(&mut events);
     let mut html = String::new();
     pulldown_cmark::html::push_html(&mut html, events.into_iter());
-    PreEscaped(html)
+    // Both can scroll sideways, for which a keyboard needs the focus.
+    let html = html.replace("<pre>", r#"<pre tabindex="0">"#).replace("<table>", r#"<table tabindex="0">"#);
+    PreEscaped(with_row_anchors(&html))
+}
+
+/// Numbers the rows of all table bodies, so that a search result can link to one.
+fn with_row_anchors(html: &str) -> String {
+    let mut numbered = String::with_capacity(html.len());
+    for (number, part) in html.split("<tr><td").enumerate() {
+        if number > 0 {
+            numbered.push_str(&format!("<tr id=\"{}\"><td", row_anchor(number)));
+        }
+        numbered.push_str(part);
+    }
+    numbered
+}
+
+fn row_anchor(number: usize) -> String {
+    format!("row-{number}")
 }
 
 /// Returns the URL for `link` in the document `file`, or `None` if the link's target is not embedded in the
@@ -232,6 +255,25 @@ pub(crate) mod tests {
         assert!(document("settings").unwrap().contains(marked));
         assert_eq!(document_file("images/failure-light.webp").unwrap().0, "image/webp");
         assert!(document("nope").is_none() && document_file("images").is_none());
+    }
+
+    #[test]
+    fn sample_output_is_text_with_an_element_for_each_line() {
+        let page = render(SUMMARY, parse("```\n03:00  <b>\n\ns1   on  yes\n```\n\nafter")).into_string();
+        assert_eq!(
+            page,
+            "<pre tabindex=\"0\"><code><span>03:00  &lt;b&gt;\n</span><span>\n</span>\
+             <span class=\"aligned\">s1   on  yes\n</span></code></pre>\n<p>after</p>\n"
+        );
+    }
+
+    #[test]
+    fn every_picture_is_served_as_an_image() {
+        for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/images")).unwrap() {
+            let path = format!("images/{}", entry.unwrap().file_name().display());
+            let (kind, _) = document_file(&path).unwrap_or_else(|| panic!("no document shows {path}"));
+            assert!(kind.starts_with("image/"), "{path}");
+        }
     }
 
     /// Reads the Markdown documentation. The keys are paths relative to the repository root.

@@ -52,6 +52,7 @@ pub use api_reference::api_reference;
 pub use audit::{AuditFilter, audit, refused_audit_filter};
 pub use availability::availability;
 pub use capacity::capacity;
+pub use documents::search::{DOCUMENT_SEARCH_URL, document_search};
 pub use documents::{document, document_file};
 pub use form::{FlashMessage, Form, FormAction, HoldPermissions};
 pub use hold_filter::HoldFilter;

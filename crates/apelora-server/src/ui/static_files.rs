@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use apelora_pages::{ICON, SCRIPT, STYLE, Viewer};
+use apelora_pages::{DOCUMENT_SEARCH_URL, Form, ICON, SCRIPT, STYLE, Viewer};
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::{Html, IntoResponse, Redirect, Response};
@@ -24,6 +24,7 @@ pub(super) fn routes(api: &Arc<Api>) -> Router {
         .route("/ui/icon.svg", get(async || cacheable("image/svg+xml", ICON)))
         .route("/ui/docs", get(document))
         .route("/ui/docs/", get(document))
+        .route(DOCUMENT_SEARCH_URL, get(search))
         .route("/ui/docs/{*path}", get(document))
         .with_state(Arc::clone(api))
 }
@@ -40,6 +41,11 @@ async fn document(State(api): State<Arc<Api>>, path: Option<Path<String>>, parts
         Some(page) => Html(page).into_response(),
         None => StatusCode::NOT_FOUND.into_response(),
     }
+}
+
+async fn search(State(api): State<Arc<Api>>, parts: Parts) -> Html<String> {
+    let arguments = Form::parse(parts.uri.query().unwrap_or_default().as_bytes());
+    Html(apelora_pages::document_search(&reader(&api, &parts).await, &arguments))
 }
 
 /// Returns the reader of a document. One who is not logged in gets no navigation and no verdict.

@@ -258,6 +258,31 @@ async fn browsers_ask_for_the_password() {
 }
 
 #[tokio::test]
+async fn the_documents_are_searched_without_a_login() {
+    let folder = tempfile::tempdir().unwrap();
+    let user_file = folder.path().join("users");
+    std::fs::write(&user_file, user_line("alice", "wonder")).unwrap();
+    let lab = Lab::configured(|config| config.auth = AuthStrategy::HttpBasic { user_file }).await;
+    for path in ["/ui/docs/", "/ui/docs/settings"] {
+        assert!(open(&lab, path).await.expect(200).body.contains("action=\"/ui/docs/search\""), "{path}");
+    }
+    let found = open(&lab, "/ui/docs/search?text=may_run_twice").await.expect(200).body;
+    assert!(found.contains("<mark>may_run_twice</mark>") && found.contains("/status#row-"), "{found}");
+    assert!(!found.contains("href=\"/ui/holds\""), "{found}");
+    let long = format!("?text={}", "z".repeat(10_000));
+    for (query, title) in [
+        ("", "What are you looking for?"),
+        ("?text=%3Czzz%3E&page=-1", "No results for “<bdi>&lt;zzz&gt;</bdi>”"),
+        ("?text=%FF%00%2F", "No results"),
+        (long.as_str(), "No results"),
+    ] {
+        assert_page(&open(&lab, &format!("/ui/docs/search{query}")).await, 200, title);
+    }
+    let picture = open(&lab, "/ui/docs/images/overview.svg").await.expect(200);
+    assert_eq!(picture.header("content-type"), Some("image/svg+xml"));
+}
+
+#[tokio::test]
 async fn pages_show_what_policy_lets_the_reader_see() {
     let cloud = Cloud::start().await;
     let _night = cluster(&cloud.lab.store).await;
