@@ -104,7 +104,7 @@ pub(crate) enum Command {
     Gateway(ConfigArgs<GatewayOptions>),
     /// Watch the cluster: switch failed servers off and restart their instances on other servers.
     Worker(Box<WorkerArgs>),
-    /// Manage the database schema, and reconcile maintenance flags with entries.
+    /// Make and restore backups, upgrade the database, and reconcile maintenance flags.
     #[command(subcommand)]
     Db(DbCommand),
     /// Add typed maintenance to the database of a running Ironic, or remove it again.
@@ -153,7 +153,7 @@ pub(crate) enum Command {
     /// Send messages when the verdict changes: by mail, to a phone or to a chat.
     #[command(subcommand)]
     Notify(Box<NotifyCommand>),
-    /// Check the management controllers (BMCs) of the servers.
+    /// Add and check the management controllers (BMCs) of the servers.
     #[command(subcommand)]
     Bmc(Box<BmcCommand>),
     /// Explain and replay decisions about switching servers off.
