@@ -51,6 +51,7 @@ from protect_setup import (
 )
 from protect_upgrade import upgrade
 from receivers import Request
+from screens import assert_shows
 
 NUMBERS = ["no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten"]
 
@@ -98,6 +99,10 @@ class Reader:
             for host in hosts:
                 type_on(host)
         self.check(step.command, hosts[-1])
+        if step.command.startswith("apelora "):
+            # LXD adds a note on its limits to the verdict.
+            screen = re.sub(r"^Notes:\n\* LXD 5\.0 .*\n\Z", "", self.screens[step.command], flags=re.M)
+            assert_shows(screen, step.sample)
 
     def check(self, command: str, host: Host) -> None:
         """What the page says about the result of a command."""

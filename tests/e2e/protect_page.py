@@ -1,9 +1,10 @@
-"""Reads docs/protect.md as a person does: which commands are typed, and on which servers."""
+"""Reads docs/protect.md as a person does: which commands are typed, on which servers, and what they show."""
 
 import dataclasses
 import re
 
 from harness import ROOT
+from screens import BLOCK
 
 TEXT = (ROOT / "docs/protect.md").read_text()
 # The page's words for the servers, and their positions. "Any" is one that has only joined: it has the most to prove.
@@ -20,13 +21,21 @@ class Step:
     title: str
     command: str
     servers: tuple[int, ...]
+    # The screen of the last of these servers, as the page shows it.
+    sample: str = ""
 
 
 def steps() -> list[Step]:
-    """Returns a step for each line of a code block. A block that names no server is for those of the block before."""
+    """Returns a step for each line of a code block. A block that names no server is for those of the block before.
+
+    A `text` block is the screen of the step before it.
+    """
     found: list[Step] = []
     for title, section in re.findall(r"^## (.*?)$(.*?)(?=^## |\Z)", TEXT, re.M | re.S):
-        for before, block in re.findall(r"(.*?)^```\w*\n(.*?)^```$", section, re.M | re.S):
+        for before, kind, block in re.findall(r"(.*?)^```(\w*)\n(.*?)^```$", section, re.M | re.S):
+            if kind == "text":
+                found[-1].sample += block
+                continue
             words = " ".join(f"{title} {before}".split())
             named = re.findall("|".join(PLACES), words)
             servers = PLACES[named[-1]] if named else found[-1].servers
@@ -44,8 +53,8 @@ def commands() -> int:
 
 
 def words() -> int:
-    """Counts everything that a reader sees and that has a letter or digit, the commands too."""
-    shown = re.sub(r"\]\([^)]*\)", "]", TEXT)
+    """Counts everything that a reader sees and that has a letter or digit, the commands too, but not their screens."""
+    shown = re.sub(r"\]\([^)]*\)", "]", BLOCK.sub("", TEXT))
     return sum(any(map(str.isalnum, word)) for word in shown.split())
 
 
