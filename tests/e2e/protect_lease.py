@@ -10,9 +10,9 @@ import time
 from typing import Any
 
 import protect_restore
-from harness import equal
+from harness import ROOT, equal
 from incus_cluster import lives, ran_once
-from protect_lab import RECEIVER, Lab, at_once
+from protect_lab import RECEIVER, Host, Lab, at_once
 from protect_lease_site import (
     LEASE,
     UNDER_WAY,
@@ -30,6 +30,7 @@ from protect_power import Server
 from protect_setup import SETUP, add_bmc, install, verdict, wait
 from protect_switch import Frames
 from protect_year import Year
+from screens import BLOCK, assert_shows
 
 YES = {r"\byes\b.*[:?] $": lambda _: "yes"}
 # In seconds: a peer's wait after its last promise, and a barred member's wait before it reboots.
@@ -113,6 +114,22 @@ def another_worker_goes_on_when_the_leaders_server_is_killed(lab: Lab) -> None:
     kill(site, site.leading())
 
 
+def shows_what_the_runbook_says(host: Host) -> None:
+    """What a person finds on a member whose valve is closed, while the whole network is away."""
+    runbook = (ROOT / "docs/runbooks/night.md").read_text()
+    login = BLOCK.findall(runbook.partition("\n## A valve is closed\n")[2])[0]
+    assert_shows(host.type("cat /run/motd.d/apelora-valve", {}), login)
+    for command, phrases in {
+        "apelora network-lease show": ["CLOSED", "no answer"],
+        "apelora status": ["This host cannot tell", "may be cut off"],
+        "apelora-galera status": ["no majority"],
+    }.items():
+        screen = host.type(f"{command} || true", {})
+        for phrase in phrases:
+            assert f"`{phrase}`" in runbook, f"the runbook does not quote `{phrase}`"
+            assert phrase in words(screen), f"{command} does not say `{phrase}`:\n{screen}"
+
+
 def two_minutes_without_cables_lose_nothing(lab: Lab) -> None:
     """One server loses its links. The others keep theirs, so that their frames can be counted."""
     site = Site.whole(lab)
@@ -124,6 +141,7 @@ def two_minutes_without_cables_lose_nothing(lab: Lab) -> None:
         closed_at = max(has_closed(frames, cut_at) for frames in watched)
         for server in site.servers:
             equal(valve(server.host), "closed", f"the valve of {server.name}")
+        shows_what_the_runbook_says(others[0].host)
         sleep_until(cut_at + 120)
         back_at = time.time()
         for frames in watched:
