@@ -1,0 +1,81 @@
+"""A Galera node on each member of incus_cluster.py, with the package's timeouts and without TLS."""
+
+import functools
+import pathlib
+import re
+import shutil
+import subprocess
+
+from harness import ROOT, eventually
+from incus_cluster import Cluster
+
+SIZES = ["--innodb-buffer-pool-size=32M", "--innodb-log-file-size=8M"]
+
+
+def provider_options() -> str:
+    script = (ROOT / "packaging/galera/apelora-galera").read_text()
+    return ";".join([*re.findall(r"(?:evs|pc|repl)\.\w+=PT[\d.]+S", script), "gcache.size=8M"])
+
+
+class GaleraNodes:
+    def __init__(self, cluster: Cluster, work: pathlib.Path) -> None:
+        self.cluster, self.work = cluster, work
+        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+
+    def address(self, member: str) -> str:
+        return f"{self.cluster.environment['INCUS_LAB_NET2']}.1{member[1]}"
+
+    def url(self, member: str) -> str:
+        return f"mysql://apelora@{self.address(member)}/apelora"
+
+    def query(self, member: str, statement: str) -> str:
+        """The answer's rows, or nothing if there is no answer."""
+        command = ["mariadb", "--no-defaults", "-h", self.address(member), "-u", "apelora", "-NBe", statement]
+        return subprocess.run(command, capture_output=True, text=True, timeout=60).stdout
+
+    def is_synced(self, member: str) -> bool:
+        return "Synced" in self.query(member, "SHOW STATUS LIKE 'wsrep_local_state_comment'")
+
+    def empty_data(self) -> pathlib.Path:
+        folder = self.cluster.folder / "galera"
+        if not folder.exists():
+            options = ["--no-defaults", "--user=root", f"--datadir={folder}", f"--tmpdir={self.work}", *SIZES]
+            subprocess.run(["mariadb-install-db", *options, "--skip-test-db"], check=True, capture_output=True)
+            statements = b"FLUSH PRIVILEGES;\nCREATE DATABASE apelora;\nCREATE USER apelora;\n"
+            statements += b"GRANT ALL ON *.* TO apelora;\n"
+            subprocess.run(["mariadbd", *options, "--bootstrap"], input=statements, check=True, capture_output=True)
+        return folder
+
+    def start(self) -> None:
+        for member in self.cluster.members:
+            data = shutil.copytree(self.empty_data(), self.work / f"galera-{member}")
+            options = {
+                "user": "root",
+                "datadir": data,
+                "socket": "socket",
+                "skip-name-resolve": "ON",
+                "binlog-format": "ROW",
+                "innodb-autoinc-lock-mode": 2,
+                "wsrep-on": "ON",
+                "wsrep-provider": "/usr/lib/galera/libgalera_smm.so",
+                "wsrep-provider-options": provider_options(),
+                "wsrep-cluster-address": f"gcomm://{','.join(map(self.address, self.processes))}",
+                "wsrep-node-address": self.address(member),
+                # All nodes begin with the same data.
+                "wsrep-sst-method": "skip",
+            }
+            namespace = f"{self.cluster.environment['INCUS_LAB_TAG']}-{member}"
+            command = ["ip", "netns", "exec", namespace, "mariadbd", "--no-defaults", *SIZES]
+            command += [f"--{name}={value}" for name, value in options.items()]
+            with (self.work / f"galera-{member}.log").open("wb") as log:
+                self.processes[member] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            eventually(functools.partial(self.is_synced, member), 60, f"the Galera node of {member} is synced")
+
+    def kill(self, member: str) -> None:
+        if process := self.processes.pop(member, None):
+            process.kill()
+            process.wait()
+
+    def end(self) -> None:
+        for member in self.cluster.members:
+            self.kill(member)
