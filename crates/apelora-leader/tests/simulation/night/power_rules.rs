@@ -26,6 +26,7 @@ mod takeover;
 mod unknown_proof;
 mod unread;
 mod unseen_boot;
+mod waits;
 
 const SEEDS: u64 = 20;
 /// The server that fails. It does not lead the cluster's database.
