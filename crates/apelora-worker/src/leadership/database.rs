@@ -38,6 +38,8 @@ pub(crate) trait DatabaseReader: Send + Sync {
         holder: HolderId,
         clock: Arc<dyn Clock>,
     ) -> ReadFuture<'_, Option<Arc<dyn LeaderLease>>>;
+    /// Reads the time until the leader lease expires, which is zero if nobody holds it.
+    fn lease_left(&self) -> ReadFuture<'_, Duration>;
     /// Reads all fencing rows in one snapshot.
     fn persisted(&self) -> ReadFuture<'_, StoredState>;
     /// Reads the power locks that people hold. Omits members whose locks cannot be read.
@@ -124,6 +126,11 @@ impl DatabaseReader for StoreDatabase {
             Ok(leader.map(|leader| Arc::new(leader) as Arc<dyn LeaderLease>))
         }
         .boxed()
+    }
+
+    fn lease_left(&self) -> ReadFuture<'_, Duration> {
+        async move { Ok(self.store.lease().await.map_err(|e| e.to_string())?.expires_in.unwrap_or_default()) }
+            .boxed()
     }
 
     fn persisted(&self) -> ReadFuture<'_, StoredState> {

@@ -8,12 +8,12 @@ use apelora_fencing::time::millis;
 use apelora_fencing::{HolderId, MemberName};
 use apelora_leader::event::StepDownCause;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{info, warn};
 
 use super::cluster::read_cluster;
 use super::context::WorkerContext;
-use super::database::LeaderLease;
+use super::database::{LeaderLease, timed_read};
 use super::leader_loop::LeaderLoop;
 use super::member_reports::ReportRequest;
 use super::reporter::Reporter;
@@ -22,6 +22,8 @@ use crate::notice::{Notice, StepDownReason};
 
 /// Time limit for one attempt to acquire the leader lease.
 const CAMPAIGN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long after the expiry of the leader lease a worker asks for it, so that the database's clock has passed it too.
+const EXPIRY_SLACK: Duration = Duration::from_millis(50);
 /// How long a worker stays out of the election while it cannot tell whether the database is its cluster's.
 ///
 /// After that it competes, because only a leader can tell operators why the members' UUIDs do not arrive.
@@ -46,6 +48,8 @@ struct Follower {
     identity_awaited_since: Option<Instant>,
     /// The latest problem with the database. It is logged once, not at each attempt.
     problem: Option<String>,
+    /// Whether the latest attempt failed only because another worker holds the leader lease.
+    is_standby: bool,
 }
 
 /// Competes for the leader lease, and leads while holding it. Returns when `stop` becomes true.
@@ -73,6 +77,7 @@ async fn compete(
         is_foreign_database: false,
         identity_awaited_since: None,
         problem: None,
+        is_standby: false,
         context,
     };
     while !*stop.borrow() {
@@ -138,6 +143,7 @@ impl Follower {
         let problem = match campaign {
             Ok(Ok(lease)) => {
                 if lease.is_none() {
+                    self.is_standby = true;
                     health.set_following(self.context.clock.boot());
                 }
                 if self.problem.take().is_some() {
@@ -214,12 +220,23 @@ impl Follower {
     }
 
     /// Waits until the next attempt to become leader, or until the worker is stopped.
-    async fn pause(&self, stop: &mut watch::Receiver<bool>) {
+    async fn pause(&mut self, stop: &mut watch::Receiver<bool>) {
         tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => {}
-            () = sleep(self.campaign_interval()) => {}
+            () = self.await_next_attempt() => {}
         }
+    }
+
+    /// Waits for the campaign interval, or until the leader lease expires if that comes first.
+    async fn await_next_attempt(&mut self) {
+        let mut next = Instant::now() + self.campaign_interval();
+        if std::mem::take(&mut self.is_standby)
+            && let Ok(left) = timed_read(CAMPAIGN_TIMEOUT, self.context.database.lease_left()).await
+        {
+            next = next.min(Instant::now() + left + EXPIRY_SLACK);
+        }
+        sleep_until(next).await;
     }
 
     /// Returns the delay before the next attempt to become the leader, including random jitter.

@@ -293,10 +293,9 @@ impl Night {
                 self.renew(w);
                 pause = 10_000;
             }
-        } else if self.db_is_up()
-            && !self.is_barred(w)
-            && let Some(epoch) = self.store.campaign(self.db_now(), holder)
-        {
+        } else if !self.db_is_up() || self.is_barred(w) {
+            // It cannot compete.
+        } else if let Some(epoch) = self.store.campaign(self.db_now(), holder) {
             self.log(|| format!("worker {w} leads, epoch {}", epoch.0));
             let leadership = Leadership { epoch, holder, deadline };
             let settings = SupervisorSettings {
@@ -315,6 +314,9 @@ impl Night {
             self.subscribe(w);
             self.deliver(w, Event::Woke);
             pause = 10_000;
+        } else {
+            let left = self.store.lease.expires_at.saturating_sub(self.db_now());
+            pause = pause.min(left.as_millis() as u64 + 50);
         }
         self.schedule(self.now + pause, Action::Lease(w));
     }

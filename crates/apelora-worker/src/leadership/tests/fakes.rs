@@ -158,6 +158,14 @@ impl DatabaseReader for Arc<FakeDatabase> {
         .boxed()
     }
 
+    fn lease_left(&self) -> ReadFuture<'_, Duration> {
+        async move {
+            self.answer().await?;
+            Ok(self.store.lock().unwrap().lease.expires_at.saturating_sub(self.now()))
+        }
+        .boxed()
+    }
+
     fn enabled(&self) -> ReadFuture<'_, Option<bool>> {
         async move { Ok(self.store.lock().unwrap().enabled) }.boxed()
     }

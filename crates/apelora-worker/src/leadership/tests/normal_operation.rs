@@ -1,11 +1,15 @@
 //! Normal operation: election, power-off, return of a member, shutdown.
 
+use std::time::Duration;
+
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::status::MapCondition;
 use apelora_fencing::write::RecordOutcome;
 use apelora_fencing::{MemberName, OpenEnum};
+use tokio::time::sleep;
 
 use super::harness::{Harness, wait_secs};
+use crate::leadership::database::DatabaseReader as _;
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_member_is_switched_off_once_and_proven_off() {
@@ -110,6 +114,23 @@ async fn a_worker_that_is_stopped_lets_the_lease_go() {
     assert_eq!(first.metric("apelora_supervisor_leader"), 0);
     assert_eq!(second.metric("apelora_supervisor_leader"), 1);
     assert_eq!(second.metric("apelora_supervisor_lease_epoch"), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_leads_as_soon_as_the_lease_has_expired() {
+    for delay in 1..5 {
+        let harness = Harness::new();
+        let first = harness.start();
+        wait_secs(delay).await;
+        let _second = harness.start();
+        wait_secs(20).await;
+        first.kill().await;
+        let left = harness.database.lease_left().await.unwrap();
+        sleep(left.saturating_sub(Duration::from_millis(10))).await;
+        assert_eq!(harness.epoch(), 1);
+        sleep(Duration::from_millis(200)).await;
+        assert_eq!(harness.epoch(), 2);
+    }
 }
 
 #[tokio::test(start_paused = true)]
