@@ -15,12 +15,14 @@ mod power_off;
 mod read_session;
 pub mod recovery;
 pub mod situation;
+mod standby;
 pub mod status_builder;
 pub mod supervisor;
 mod write_queue;
 
 pub use event::{Effect, Event};
 pub use recovery::Recovery;
+pub use standby::Standby;
 pub use supervisor::Supervisor;
 
 #[cfg(test)]

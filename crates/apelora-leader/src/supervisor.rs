@@ -39,6 +39,7 @@ use crate::member_tracker::MemberTracker;
 use crate::power_off::PowerOff;
 pub use crate::power_off::retries::Retries;
 use crate::read_session::ReadSessions;
+use crate::standby::Standby;
 use crate::write_queue::WriteQueue;
 pub use member_view::MemberView;
 pub use recovery_obstacle::Obstacle;
@@ -103,8 +104,8 @@ pub(crate) struct LatestPass {
 
 /// Runs the fencing protocol for one term as leader.
 ///
-/// Every election creates a new supervisor, so the members' Offline timers restart from zero with each new
-/// leader.
+/// Every election creates a new supervisor. The members' Offline timers restart with it, except for what its
+/// [`Standby`] has seen.
 #[derive(Clone, Debug)]
 pub struct Supervisor {
     limits: Arc<Limits>,
@@ -121,6 +122,8 @@ pub struct Supervisor {
     /// this or an earlier ticket may have read outdated rows.
     stale_passes: Ticket,
     tracker: MemberTracker,
+    /// What this worker saw before its election. The first pass takes it.
+    standby: Option<Box<Standby>>,
     logins: LoginBackoff,
     storage_lease_watch: LeaseWatch,
     agents: Agents,
@@ -154,6 +157,7 @@ impl Supervisor {
             next_pass_at: now,
             stale_passes: Ticket(0),
             tracker: MemberTracker { latest_view_at: now, ..MemberTracker::default() },
+            standby: None,
             logins: LoginBackoff::default(),
             storage_lease_watch: LeaseWatch::default(),
             agents: Agents::default(),
@@ -166,6 +170,12 @@ impl Supervisor {
             renewal_requested_at: None,
             limits: Arc::new(limits),
         }
+    }
+
+    /// Lets what this worker saw before its election count towards the grace periods.
+    #[must_use]
+    pub fn with_standby(self, standby: Standby) -> Self {
+        Self { standby: Some(Box::new(standby)), ..self }
     }
 
     /// Whether this worker may still act as the leader.

@@ -38,11 +38,15 @@ impl Supervisor {
         }
         self.agents.input = pass.network_lease.take().map(Arc::new);
         let leases = std::mem::take(&mut pass.storage_leases);
+        let standby = self.standby.take();
         if let Ok(view) = &pass.view {
             self.storage_lease_watch.observe(leases);
             // After a gap in observation, no reading up to this pass's counts toward a proof.
             if self.tracker.update(view, now, &self.limits) {
                 self.storage_lease_watch.reset();
+            }
+            if let Some(standby) = standby {
+                standby.hand_over(&mut self.tracker, now, view, &self.limits);
             }
             self.tracker.update_reachability(&pass.reports, view.requested_at());
             if let Some(power_off) = &mut self.power_off

@@ -4,11 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::time::millis;
 use apelora_fencing::{HolderId, MemberName};
+use apelora_leader::Standby;
 use apelora_leader::event::StepDownCause;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tracing::{info, warn};
 
 use super::cluster::read_cluster;
@@ -24,6 +26,8 @@ use crate::notice::{Notice, StepDownReason};
 const CAMPAIGN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long after the expiry of the leader lease a worker asks for it, so that the database's clock has passed it too.
 const EXPIRY_SLACK: Duration = Duration::from_millis(50);
+/// The pause after an attempt that has failed although the leader lease is free.
+const CONFLICT_PAUSE: Duration = Duration::from_millis(500);
 /// How long a worker stays out of the election while it cannot tell whether the database is its cluster's.
 ///
 /// After that it competes, because only a leader can tell operators why the members' UUIDs do not arrive.
@@ -48,8 +52,9 @@ struct Follower {
     identity_awaited_since: Option<Instant>,
     /// The latest problem with the database. It is logged once, not at each attempt.
     problem: Option<String>,
-    /// Whether the latest attempt failed only because another worker holds the leader lease.
+    /// Whether the latest attempt reached the database, and did not get the leader lease.
     is_standby: bool,
+    standby: Standby,
 }
 
 /// Competes for the leader lease, and leads while holding it. Returns when `stop` becomes true.
@@ -78,6 +83,7 @@ async fn compete(
         identity_awaited_since: None,
         problem: None,
         is_standby: false,
+        standby: Standby::default(),
         context,
     };
     while !*stop.borrow() {
@@ -92,7 +98,8 @@ async fn compete(
             continue;
         };
         let context = Arc::clone(&follower.context);
-        let leader = LeaderLoop::new(context, lease, follower.holder, follower.own_host.clone(), reporter);
+        let (own_host, standby) = (follower.own_host.clone(), std::mem::take(&mut follower.standby));
+        let leader = LeaderLoop::new(context, lease, follower.holder, own_host, reporter, standby);
         let ended = leader.run(&mut stop).await;
         reporter = ended.reporter;
         follower.on_leadership_ended(ended.reason, ended.own_host);
@@ -234,9 +241,29 @@ impl Follower {
         if std::mem::take(&mut self.is_standby)
             && let Ok(left) = timed_read(CAMPAIGN_TIMEOUT, self.context.database.lease_left()).await
         {
-            next = next.min(Instant::now() + left + EXPIRY_SLACK);
+            let wait = if left.is_zero() { CONFLICT_PAUSE } else { left + EXPIRY_SLACK };
+            let (expiry, limits) = (Instant::now() + wait, &self.context.config.limits);
+            next = next.min(expiry);
+            if Standby::should_watch(left, limits) {
+                next = next.min(Instant::now() + limits.pass_interval);
+                let _ = timeout_at(expiry, self.watch_members()).await;
+            }
         }
         sleep_until(next).await;
+    }
+
+    /// Reads the member list for the [`Standby`], and probes the members if one is Offline.
+    async fn watch_members(&mut self) {
+        let WorkerContext { cluster, clock, config, .. } = &*self.context;
+        let view = read_cluster(&**cluster, clock).await.view.ok();
+        // The list counts even if the election cancels the probes.
+        self.standby.observe(clock.boot(), view.as_ref(), &config.limits);
+        if let Some(view) = &view
+            && view.members().iter().any(|listed| listed.status == ListedStatus::Offline)
+        {
+            let request = ReportRequest { probe_all: true, ..ReportRequest::default() };
+            self.standby.observe_probes(&cluster.member_reports(clock, view, &request).await);
+        }
     }
 
     /// Returns the delay before the next attempt to become the leader, including random jitter.

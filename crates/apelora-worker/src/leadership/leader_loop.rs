@@ -13,7 +13,7 @@ use apelora_leader::recovery::{Notification, RecoveryEvent};
 use apelora_fencing::write::Committed;
 use apelora_fencing::{BootTime, HolderId, MemberName, Ticket};
 use apelora_leader::supervisor::{Leadership, SupervisorSettings};
-use apelora_leader::{Event, Recovery, Supervisor};
+use apelora_leader::{Event, Recovery, Standby, Supervisor};
 use apelora_lease::Roster;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
@@ -101,6 +101,7 @@ impl LeaderLoop {
         holder: HolderId,
         own_host: Option<MemberName>,
         reporter: Reporter,
+        standby: Standby,
     ) -> Self {
         let now = context.clock.boot();
         let (deadline, epoch) = (lease.deadline(), lease.epoch());
@@ -117,7 +118,8 @@ impl LeaderLoop {
             take_over_locks: config.take_over_locks,
         };
         let leadership = Leadership { epoch, holder, deadline };
-        let supervisor = Supervisor::elected(now, leadership, config.limits.clone(), settings);
+        let supervisor =
+            Supervisor::elected(now, leadership, config.limits.clone(), settings).with_standby(standby);
         let (sender, messages) = LoopSender::channel();
         let progress = Arc::new(LoopProgress::default());
         progress.record(now);

@@ -74,6 +74,8 @@ impl Supervisor {
             next_pass_at,
             stale_passes,
             tracker,
+            // The first pass takes it, in the same step as the election.
+            standby: _,
             logins: _,
             storage_lease_watch: _,
             agents: _,

@@ -110,6 +110,11 @@ impl Exploration {
             let worker = &s.workers[w];
             parts.add((worker.epoch, worker.hung, worker.barred, worker.supervisor.is_some()));
             parts.add(lease.holder == Some(holder(w)));
+            let (standby, age) = (&worker.standby.tracker, |at| s.now.since(at).min(ticks(3)));
+            parts.add((standby.series_view_at.map(age), standby.lacks_majority));
+            for (name, tracked) in &standby.members {
+                parts.add_for(name, tracked.offline_since.map(age));
+            }
             let until = worker.permit.as_ref().map(|p| p.until().since(s.now));
             parts.add(until);
             if let Some(PassSnapshot { requested_at, offline, map }) = worker.last_pass {

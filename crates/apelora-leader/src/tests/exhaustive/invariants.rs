@@ -16,6 +16,7 @@ impl Exploration {
     /// Commits a write and checks its effect.
     ///
     /// * SEND-SINGLE: at most one record is open in the whole cluster.
+    /// * SEND-GRACE: a record opens only for a member that was listed as Offline for a whole grace period.
     /// * SEND-LOOP: two permits for one member are at least `loop_guard` apart, unless the member was back in
     ///   between. A permit does not count if its record says that nothing was sent.
     /// * PROOF-PERSON-WINS: a member that is proven off, by a person or otherwise, gets no permit in the same
@@ -54,6 +55,7 @@ impl Exploration {
                 let m = self.index(&intent.member);
                 s.servers[m].requested = false;
                 s.check("SEND-SINGLE", open_before == 0);
+                s.check("SEND-GRACE", s.servers[m].grace_left.is_zero());
                 let row = &s.store.members[&intent.member];
                 let fenced = row.proof.is_some_and(|p| p.incarnation == row.incarnation);
                 s.check("no intent for a fenced member", !fenced);

@@ -13,6 +13,7 @@ mod canonical;
 mod invariants;
 mod model;
 mod rules;
+mod standby;
 mod steps;
 mod workers;
 

@@ -10,7 +10,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::Supervisor;
+use crate::{Standby, Supervisor};
 use apelora_fencing::bmc_map::MapState;
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{PermitRequest, SendReport};
@@ -203,6 +203,8 @@ pub(super) struct Server {
     /// The flag is cleared when the member is listed as Online again, or when it is certain that nothing was
     /// sent.
     pub(super) sent_lately: bool,
+    /// How many ticks of a grace period it has yet to be listed as Offline. Always 0 where no standby watches.
+    pub(super) grace_left: Duration,
 }
 
 /// The real state of a server, whatever the cluster or its BMC reports.
@@ -267,6 +269,7 @@ pub(super) struct PassSnapshot {
 #[derive(Clone, Debug)]
 pub(super) struct Worker {
     pub(super) supervisor: Option<Supervisor>,
+    pub(super) standby: Standby,
     pub(super) epoch: Epoch,
     pub(super) hung: bool,
     pub(super) tasks: Vec<Task>,
@@ -376,7 +379,8 @@ pub(crate) enum BmcReaction {
 }
 
 /// Situations that the search must reach. Each index is a bit position in `State::reached`.
-pub(crate) const COVERAGE_GOALS: [&str; 23] = [
+pub(crate) const COVERAGE_GOALS: [&str; 24] = [
+    "a standby shortened the grace period",
     "fenced by power-off",
     "fenced although already off",
     "fenced by watching",
@@ -456,6 +460,7 @@ impl Worker {
     pub(super) fn down(epoch: Epoch) -> Self {
         Self {
             supervisor: None,
+            standby: Standby::default(),
             epoch,
             hung: false,
             tasks: Vec::new(),

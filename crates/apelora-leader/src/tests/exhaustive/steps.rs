@@ -32,6 +32,7 @@ impl Model for Exploration {
             has_unseen_confirmation: false,
             requested: false,
             sent_lately: false,
+            grace_left: self.checked_grace(),
         };
         let mut store = MemoryStore::new(&self.limits);
         for name in &self.names {
@@ -132,7 +133,11 @@ impl Model for Exploration {
 
     fn apply(&self, s: &mut State, action: Action) {
         match action {
-            Action::Tick => self.tick(s),
+            Action::Tick => {
+                self.count_grace(s);
+                self.tick(s);
+                self.watch_as_standby(s);
+            }
             Action::LoopPasses => {
                 s.budget.loops -= 1;
                 s.servers.iter_mut().for_each(|v| v.sent_lately = false);
@@ -343,9 +348,14 @@ impl Exploration {
         let leadership = Leadership { epoch, holder: holder(w), deadline };
         let own_host = self.own_hosts.then(|| self.names[w].clone());
         let settings = SupervisorSettings { own_host, allow_lab: true, ..SupervisorSettings::default() };
-        s.workers[w] = Shared::new(Worker::down(epoch));
-        s.workers[w].supervisor = Some(Supervisor::elected(s.now, leadership, self.limits.clone(), settings));
+        let supervisor = Supervisor::elected(s.now, leadership, self.limits.clone(), settings)
+            .with_standby(s.workers[w].standby.clone());
+        s.workers[w] = Shared::new(Worker { supervisor: Some(supervisor), ..Worker::down(epoch) });
         self.deliver(s, w, Event::Woke);
+        let since = |name| s.workers[w].supervisor.as_ref()?.offline_since(name);
+        if self.names.iter().filter_map(since).any(|since| since < s.now) {
+            s.reached |= goal_bit("a standby shortened the grace period");
+        }
     }
 
     pub(super) fn operation_actions(

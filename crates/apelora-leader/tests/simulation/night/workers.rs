@@ -14,7 +14,7 @@ use apelora_leader::recovery::RecoveryEvent;
 use apelora_leader::situation::PowerLock;
 use apelora_leader::status_builder::{PassNotes, StatusBuilder};
 use apelora_leader::supervisor::{Leadership, SupervisorSettings};
-use apelora_leader::{Recovery, Supervisor};
+use apelora_leader::{Recovery, Standby, Supervisor};
 use apelora_lease::Round;
 use uuid::Uuid;
 
@@ -74,6 +74,7 @@ pub(crate) struct Worker {
     boot_offset: u64,
     pub(crate) host: Option<MemberName>,
     pub(crate) supervisor: Option<Supervisor>,
+    standby: Standby,
     pub(super) recovery: Recovery,
     /// The earliest time for which a timer of the recovery machine is set.
     pub(super) recovery_wake: Option<u64>,
@@ -145,6 +146,7 @@ impl Night {
             boot_offset: rng.range(0..1_000_000),
             host: own_hosts.then(|| site.servers[i].name.clone()),
             supervisor: None,
+            standby: Standby::default(),
             recovery: Recovery::default(),
             recovery_wake: None,
             status: StatusBuilder::default(),
@@ -278,6 +280,7 @@ impl Night {
         worker.sessions.clear();
         worker.permit = None;
         worker.status = StatusBuilder::default();
+        worker.standby = Standby::default();
         worker.term += 1;
         // A new process has a new holder id.
         worker.holder = HolderId(Uuid::from_u128(worker.holder.0.as_u128() + 2));
@@ -310,13 +313,20 @@ impl Night {
             worker.term += 1;
             worker.sessions.clear();
             (worker.recovery, worker.recovery_wake) = (Recovery::default(), None);
-            worker.supervisor = Some(Supervisor::elected(before, leadership, self.limits.clone(), settings));
+            let supervisor = Supervisor::elected(before, leadership, self.limits.clone(), settings);
+            worker.supervisor = Some(supervisor.with_standby(std::mem::take(&mut worker.standby)));
             self.subscribe(w);
             self.deliver(w, Event::Woke);
             pause = 10_000;
         } else {
             let left = self.store.lease.expires_at.saturating_sub(self.db_now());
             pause = pause.min(left.as_millis() as u64 + 50);
+            if Standby::should_watch(left, &self.limits) {
+                let (view, ..) = self.site.views(before, self.now, &mut Rng::new(self.now));
+                let standby = &mut self.workers[w].standby;
+                standby.observe(before, view.as_ref().ok(), &self.limits);
+                standby.observe_probes(&self.site.reports(self.now, true));
+            }
         }
         self.schedule(self.now + pause, Action::Lease(w));
     }

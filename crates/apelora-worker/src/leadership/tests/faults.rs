@@ -242,7 +242,14 @@ async fn a_loop_that_does_not_move_loses_the_lease() {
     let holder = HolderId(Uuid::from_u128(77));
     let lease = context.database.campaign(holder, Arc::clone(&context.clock)).await.unwrap().unwrap();
     let (_stop, mut stopped) = watch::channel(false);
-    let leader = LeaderLoop::new(Arc::clone(&context), lease, holder, None, Reporter::default());
+    let leader = LeaderLoop::new(
+        Arc::clone(&context),
+        lease,
+        holder,
+        None,
+        Reporter::default(),
+        apelora_leader::Standby::default(),
+    );
     let mut led = pin!(leader.run(&mut stopped));
     assert!(timeout(Duration::from_secs(60), &mut led).await.is_err(), "it leads");
     assert!(harness.database.renewals.load(Ordering::Relaxed) >= 5);

@@ -134,6 +134,22 @@ async fn a_standby_leads_as_soon_as_the_lease_has_expired() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn what_a_standby_has_seen_counts_towards_the_grace_period() {
+    let harness = Harness::new();
+    let first = harness.start();
+    wait_secs(1).await;
+    let _second = harness.start();
+    wait_secs(20).await;
+    first.kill().await;
+    harness.fail("s3");
+    sleep(harness.database.lease_left().await.unwrap()).await;
+    wait_secs(19).await;
+    assert_eq!(harness.power_off_count(), 0);
+    wait_secs(4).await;
+    assert_eq!(harness.power_off_count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn dry_run_stops_before_the_permit() {
     let harness = Harness::new();
     let mut worker = harness.start_with(|context| context.config.dry_run = true);
