@@ -10,6 +10,7 @@ from harness import ROOT, eventually
 from incus_cluster import Cluster
 
 SIZES = ["--innodb-buffer-pool-size=32M", "--innodb-log-file-size=8M"]
+HISTORY = "a0000000-0000-1000-8000-000000000000"
 
 
 def provider_options() -> str:
@@ -46,29 +47,38 @@ class GaleraNodes:
             subprocess.run(["mariadbd", *options, "--bootstrap"], input=statements, check=True, capture_output=True)
         return folder
 
+    def write_state(self, data: pathlib.Path, member: str) -> None:
+        """The nodes start as after a power cut of all, with equal data, so that none needs a slow state transfer."""
+        ids = {name: f"b{name[1]}{HISTORY[2:]}" for name in self.cluster.members}
+        view = [f"view_id: 3 {min(ids.values())} 1", "bootstrap: 0", *(f"member: {one} 0" for one in ids.values())]
+        (data / "gvwstate.dat").write_text("\n".join([f"my_uuid: {ids[member]}", "#vwbeg", *view, "#vwend", ""]))
+        (data / "grastate.dat").write_text(f"version: 2.1\nuuid: {HISTORY}\nseqno: 0\n")
+
     def start(self) -> None:
         for member in self.cluster.members:
             data = shutil.copytree(self.empty_data(), self.work / f"galera-{member}")
+            self.write_state(data, member)
             options = {
                 "user": "root",
                 "datadir": data,
                 "socket": "socket",
+                "wsrep-node-name": member,
                 "skip-name-resolve": "ON",
                 "binlog-format": "ROW",
                 "innodb-autoinc-lock-mode": 2,
                 "wsrep-on": "ON",
                 "wsrep-provider": "/usr/lib/galera/libgalera_smm.so",
                 "wsrep-provider-options": provider_options(),
-                "wsrep-cluster-address": f"gcomm://{','.join(map(self.address, self.processes))}",
+                "wsrep-cluster-address": f"gcomm://{','.join(map(self.address, self.cluster.members))}",
                 "wsrep-node-address": self.address(member),
-                # All nodes begin with the same data.
-                "wsrep-sst-method": "skip",
+                "wsrep-start-position": f"{HISTORY}:0",
             }
             namespace = f"{self.cluster.environment['INCUS_LAB_TAG']}-{member}"
             command = ["ip", "netns", "exec", namespace, "mariadbd", "--no-defaults", *SIZES]
             command += [f"--{name}={value}" for name, value in options.items()]
             with (self.work / f"galera-{member}.log").open("wb") as log:
                 self.processes[member] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        for member in self.cluster.members:
             eventually(functools.partial(self.is_synced, member), 60, f"the Galera node of {member} is synced")
 
     def kill(self, member: str) -> None:

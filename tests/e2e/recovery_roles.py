@@ -165,7 +165,7 @@ class Crash:
         ends = {
             "until a worker leads": min(times("elected", about="")) if self.case.leads_workers else crashed_at,
             "until it reads Offline": min(times("grace")),
-            "grace period, with new beginnings": min(times("intent", "bar_intent")),
+            "the rest of the grace period": min(times("intent", "bar_intent")),
             "until the first Off, or the bar's proof": min(times("power_read", about="reads Off") + times("fenced")),
             "until the start is requested": start.begin,
             "the start": start.end,
