@@ -199,7 +199,7 @@ impl MemberFacts {
         self.network_lease.and_then(|bar| bar.boot_left).or(self.boot_left).filter(|left| !left.is_zero())
     }
 
-    /// How much longer its port may be late after an outage of all; `None` while the network lease is off.
+    /// How much longer it may be late after a new boot or an outage of all; `None` while the network lease is off.
     pub fn late_left(&self) -> Option<Duration> {
         self.network_lease?.late_left
     }

@@ -82,7 +82,7 @@ pub struct BarFacts {
     pub is_paused: bool,
     /// Whether its BMC was asked since it fell silent, and has given no reading.
     pub is_bmc_silent: bool,
-    /// How much longer its port may be late after an outage of all. That delays a power-off too.
+    /// How much longer it may be late after a new boot or an outage of all. That delays a power-off too.
     #[serde(rename = "late_left_ms", with = "ms::option", skip_serializing_if = "Option::is_none")]
     pub late_left: Option<Duration>,
     /// How much longer a bar waits for its boot after a power cut of all. A power-off waits for a reading of its BMC.

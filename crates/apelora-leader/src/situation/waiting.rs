@@ -73,8 +73,8 @@ impl Situation<'_> {
                 let clause = match condition.state {
                     _ if self.is_evacuated() => "that takes too long. Look at the server",
                     MemberState::Silent if self.facts.late_left().is_some() => {
-                        "the whole network may have failed, and a port gets two minutes to come back after that. Look at \
-                         its cable and its switch"
+                        "it gets more time: a grace period after a new boot, or two minutes if the whole network may have \
+                         failed. Look at the server, its cable and its switch"
                     }
                     MemberState::Silent
                         if condition.reason.is_none()

@@ -295,3 +295,11 @@ scenes! {
     bmc_unreachable: |it| it.start().fault(Fault::BmcAway(FOR_GOOD)).raises().server(|own| own.bmc_away_until = 0);
     http_auth: |it| it.start().fault(Fault::WrongPassword(FOR_GOOD)).raises().fault(Fault::WrongPassword(0));
 }
+
+#[test]
+fn the_reboot_that_ends_a_double_run_is_not_barred() {
+    let mut scene = Scene::new("may_run_twice");
+    scene.override_bar().raises().fault(Fault::Reboot(30_000)).finish();
+    let rules = &scene.checked.night.lease_rules;
+    assert_eq!((rules.bars.len(), rules.reboots.len()), (1, 0));
+}

@@ -252,3 +252,25 @@ fn the_decision_itself_refuses_a_bar_for_ten_minutes_after_one_of_an_earlier_boo
         assert_eq!(facts.refusal(Limits::PRODUCTION.loop_guard), refusal);
     }
 }
+
+#[test]
+fn a_boot_after_a_long_absence_without_a_proof_gets_one_grace_period() {
+    for comes_online in [true, false] {
+        play_armed(no_bmc, |it| {
+            it.lease_fault(LeaseFault::Hindered(60_000));
+            it.wait(15);
+            it.fault(DARK);
+            // Signs of life no longer count after this time.
+            it.during(700, |it| it.bars() == 0);
+            it.boot_without_incus();
+            it.during(8, |it| it.bars() == 0);
+            if comes_online {
+                it.victim_mut().daemon = Daemon::Up;
+                it.during(240, |it| it.bars() == 0);
+                assert_eq!(it.condition().state, MemberState::Healthy);
+            } else {
+                it.within(60, |it| it.bars() == 1);
+            }
+        });
+    }
+}
