@@ -36,7 +36,7 @@ const OPENING_STEPS: [&str; 4] = [
     "Run this command on one member right after the other, before you mend anything. Begin with those that still send.",
     "Reboot a member with `reboot -f -n` instead if you have noted it, if this command names it or refuses, or if one of \
      its instances was moved.",
-    "Run this command at once on each member that boots, until `show` calls none opened by hand.",
+    "Run this command at once on each member that boots, until `apelora network-lease show` calls none opened by hand.",
 ];
 /// How long the agents may take to report.
 const ANSWER_TIME: Duration = Duration::from_secs(2);

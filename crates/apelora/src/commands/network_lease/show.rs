@@ -82,7 +82,7 @@ fn headline(roster: Option<&Roster>) -> String {
         Phase::On => "is on",
         _ => {
             "is being changed, and protects nobody. If that command was interrupted, repeat `apelora network-lease \
-             enable` or `disable`"
+             enable` or `apelora network-lease disable`"
         }
     };
     let open = match joined(&roster.open_ports) {
