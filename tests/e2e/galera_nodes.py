@@ -61,6 +61,7 @@ class GaleraNodes:
             options = {
                 "user": "root",
                 "datadir": data,
+                "tmpdir": data,
                 "socket": "socket",
                 "wsrep-node-name": member,
                 "skip-name-resolve": "ON",

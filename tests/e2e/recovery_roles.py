@@ -7,6 +7,7 @@ member's Galera node, and is killed with it. Crashes come at random times, for h
 import collections
 import contextlib
 import dataclasses
+import functools
 import itertools
 import os
 import pathlib
@@ -16,6 +17,7 @@ import signal
 import subprocess
 import sys
 import time
+import urllib.request
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
@@ -38,7 +40,7 @@ from recovery_timing import (
     wait_until,
 )
 
-# The heartbeats and the renewals of the leader lease repeat after this many seconds.
+# The heartbeats and the renewals of the leader lease repeat within this many seconds.
 CYCLE = 10
 TOTAL = "crash to running"
 # Seconds by the name of the wait.
@@ -50,6 +52,7 @@ class Case:
     leads_incus: bool = False
     leads_workers: bool = False
     has_bmc: bool = True
+    loses_bmc: bool = False
     has_lease: bool = False
     grace_period: int = GRACE_PERIOD
 
@@ -57,6 +60,7 @@ class Case:
 CASES = {
     "no-role": Case(),
     "no-role-short-grace": Case(grace_period=20),
+    "no-role-dead-bmc": Case(loses_bmc=True, has_lease=True),
     "incus-leader": Case(leads_incus=True),
     "leading-worker": Case(leads_workers=True),
     "every-role": Case(leads_incus=True, leads_workers=True),
@@ -64,6 +68,15 @@ CASES = {
     "every-role-bmc-and-lease": Case(leads_incus=True, leads_workers=True, has_lease=True),
 }
 HEALING_CASES = ("no-role", "incus-leader")
+
+
+def is_ready(worker: Worker) -> bool:
+    address = worker.environment["APELORA_WORKER_LISTEN"]
+    try:
+        urllib.request.urlopen(f"http://{address}/readyz", timeout=5).close()
+    except OSError:
+        return False
+    return True
 
 
 class Crash:
@@ -141,6 +154,7 @@ class Crash:
                     del environment["APELORA_BMC_MAP"]
                 workers[member] = Worker(work, member, environment, program).start()
                 stack.callback(workers[member].kill)
+                wait_until(functools.partial(is_ready, workers[member]), f"the worker of {member} is ready")
                 wait_until(lambda: self.instance in galera.query(victim, inventory), "the leader knows the container")
             if case.has_lease:
                 wait_until(lambda: agents.shown()[victim]["is_protected"], f"{victim} is armed")
@@ -149,9 +163,12 @@ class Crash:
                 workers[victim].kill()
                 galera.kill(victim)
                 agents.kill(victim)
+                if case.loses_bmc:
+                    bmcs.tell(f"trouble {victim} unreachable")
 
             crashed_at, start = self.crash(CYCLE, end_the_rest)
-            if (asked := bmcs.asked()) != {**dict.fromkeys(cluster.members, 0), victim: int(case.has_bmc)}:
+            power_offs = int(case.has_bmc and not case.loses_bmc)
+            if (asked := bmcs.asked()) != {**dict.fromkeys(cluster.members, 0), victim: power_offs}:
                 raise RuntimeError(f"{victim} has crashed, and the BMCs got these power-offs: {asked}")
             notices = sorted(notice for worker in workers.values() for notice in worker.told())
             return self.split(crashed_at, start, [notice for notice in notices if notice[0] > crashed_at])
@@ -164,7 +181,7 @@ class Crash:
 
         ends = {
             "until a worker leads": min(times("elected", about="")) if self.case.leads_workers else crashed_at,
-            "until it reads Offline": min(times("grace")),
+            "until the leader reads Offline": min(times("grace")),
             "the rest of the grace period": min(times("intent", "bar_intent")),
             "until the first Off, or the bar's proof": min(times("power_read", about="reads Off") + times("fenced")),
             "until the start is requested": start.begin,
@@ -206,7 +223,7 @@ def compare(programs: list[pathlib.Path], cases: list[str], rounds: int, count: 
     finally:
         for cluster in clusters:
             cluster.end()
-    for name, program in kinds:
-        print(f"{name}, {program or 'healing'}: the median, and all, in seconds")
-        for title in measured[name, program][0]:
-            row(title, (waits[title] for waits in measured[name, program]))
+        for name, program in filter(measured.get, kinds):
+            print(f"{name}, {program or 'healing'}: the median, and all, in seconds")
+            for title in measured[name, program][0]:
+                row(title, (waits[title] for waits in measured[name, program]))
