@@ -58,7 +58,7 @@ pub(crate) enum HostCommand {
         #[arg(long, short)]
         yes: bool,
     },
-    /// End this host's worker and database, and print the receipt for `setup --restore`.
+    /// End this host's worker and database, and print the receipt for `apelora setup --restore`.
     ///
     /// It needs no other host, and deletes no data. While the installation works, use `host remove` instead.
     Leave {
