@@ -149,9 +149,9 @@ def no_start_without_the_program(lab):
 
 def stops_take_turns(lab):
     """Whenever each host is told to stop, no two leave within the same second."""
-    for now, wanted in (3_000_000, [0, 1, 2]), (3_001_250, [1.75, 2.75, 0.75]):
-        clock = f'date() {{ echo {now}; }}; sleep() {{ echo "$1"; }}; export -f date sleep'
-        script = f"{clock}; MAINPID=1 apelora-galera before-stop"
+    for now, wanted in ("3000.000000", [0, 1, 2]), ("3001,250000", [1.75, 2.75, 0.75]):
+        clock = f'unset EPOCHREALTIME; EPOCHREALTIME={now}; sleep() {{ echo "$1"; }}'
+        script = f"{clock}; MAINPID=1; . apelora-galera before-stop"
         assert [float(lab.on(host, "bash", "-c", script)) for host in (1, 2, 3)] == wanted
 
 
