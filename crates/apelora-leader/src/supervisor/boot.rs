@@ -162,4 +162,16 @@ impl Supervisor {
         }
         row.boot = boot;
     }
+
+    /// Notes that the proof of the current power-off has stored its Off reading.
+    ///
+    /// Otherwise the next Off would be written again, and that would discard the pass that restarts wait for.
+    pub(super) fn on_off_stored(&mut self) {
+        if let (Some(power_off), Some(latest)) = (&self.power_off, &mut self.latest)
+            && !self.writes.pending.boots.contains_key(&power_off.member)
+            && let Some(row) = Arc::make_mut(latest).stored.members.get_mut(&power_off.member)
+        {
+            row.boot = row.boot.after(BootSign::ReadsOff, Duration::ZERO);
+        }
+    }
 }

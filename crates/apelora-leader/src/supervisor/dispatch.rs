@@ -5,7 +5,7 @@ use std::sync::Arc;
 use apelora_fencing::bmc_map::MapState;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::write::{
-    CheckFinding, CommitError, Committed, Intent, Means, Observation, ObservedMember, Write,
+    CheckFinding, CommitError, Committed, FinalRecord, Intent, Means, Observation, ObservedMember, Write,
 };
 use apelora_fencing::{BootTime, ReasonCode, Ticket, Way};
 
@@ -153,6 +153,9 @@ impl Supervisor {
         if result == Ok(Committed::Proof(true)) {
             // Restarts begin once a pass has read the proof.
             self.next_pass_at = now;
+            if let Write::Final(FinalRecord { proof: Some(_), .. }) = &write {
+                self.on_off_stored();
+            }
         }
         if let (Write::Observed(observations), Ok(_), Some(latest)) = (&write, &result, &mut self.latest) {
             let latest = Arc::make_mut(latest);

@@ -66,7 +66,6 @@ impl Supervisor {
         // Skip the decision if one of this leader's writes may have changed the rows after the pass read
         // them.
         if ticket <= self.stale_passes || self.writes.is_busy() {
-            self.repeat_overtaken_pass(now);
             return None;
         }
         match pass.stored.take() {

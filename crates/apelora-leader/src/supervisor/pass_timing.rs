@@ -1,4 +1,4 @@
-//! Brings passes forward, so that neither a power-off nor a restart waits for the next regular one.
+//! Brings passes forward, so that a power-off does not wait for the next regular one.
 
 use std::time::Duration;
 
@@ -13,8 +13,6 @@ use crate::supervisor::Supervisor;
 const PROBE_LEAD: Duration = Duration::from_secs(2);
 /// The pause before a pass that was brought forward is repeated, if a write overtook it.
 const REPEAT_PAUSE: Duration = Duration::from_millis(100);
-/// The same for any other pass. It is longer, because a stalled write overtakes one pass after another.
-const OVERTAKEN_PAUSE: Duration = Duration::from_millis(500);
 
 impl Supervisor {
     /// The ends of the grace periods that no decision has seen yet, unless they are long past.
@@ -48,13 +46,6 @@ impl Supervisor {
         let times = [end.earlier(PROBE_LEAD), end];
         let next = times.into_iter().find(|at| view_at < *at).unwrap_or(view_at + REPEAT_PAUSE);
         self.next_pass_at = self.next_pass_at.min(next);
-    }
-
-    /// Repeats a pass that a write has overtaken, while no pass has read the proof of an Offline member.
-    pub(super) fn repeat_overtaken_pass(&mut self, now: BootTime) {
-        if self.targets_due_at(now).is_some() {
-            self.next_pass_at = self.next_pass_at.min(now + OVERTAKEN_PAUSE);
-        }
     }
 
     /// Whether the awaited pass is the first after a grace period, and the members were probed just before.

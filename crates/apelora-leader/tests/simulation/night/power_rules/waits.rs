@@ -12,7 +12,7 @@ fn the_first_start_follows_the_five_seconds_of_off() {
     play(
         |_| {},
         |it| {
-            // A pass waits a second for the probe of a silent member, and the next Off is stored meanwhile.
+            // A pass waits a second for the probe of a silent member, and the next Off is read meanwhile.
             it.0.delays = Delays { pass: 1_000..1_100, ..Delays::LAB };
             it.fault(Fault::Partition(Partition::ClusterAndWorkers));
             it.within(FENCED_IN + 5, |it| !it.victim().powered);
