@@ -12,7 +12,7 @@ use super::{Cause, InstanceDowntime, InstanceEnd, Outage, ServerDowntime, UnixTi
 use crate::ids::MemberName;
 use crate::recovery::InstanceId;
 
-/// A longer time between two samples counts as not watched. A leader takes one at least every 10 s.
+/// A longer time without a member list counts as not watched. A leader takes a sample at least every 10 s.
 pub(super) const GAP_SECS: u64 = 30;
 /// How long before its last listing as Online a member may have failed, with Incus' default settings.
 pub(super) const OFFLINE_THRESHOLD_SECS: u64 = 20;
@@ -100,10 +100,11 @@ impl SampleTime {
 }
 
 impl OutageTracker {
-    /// The time since the latest sample, if that is too long ago to count as watching.
+    /// The time since the latest sample's member list, if that is too long ago to count as watching.
     pub fn present_gap(&self, now: UnixTime) -> Option<Gap> {
         let (_, latest) = self.watched?;
-        (now > latest + GAP_SECS).then_some(Gap { from: self.listed_at.unwrap_or(latest), until: now })
+        let from = self.listed_at.unwrap_or(latest);
+        (now > from + GAP_SECS).then_some(Gap { from, until: now })
     }
 
     /// Whether `member` is away, or may be, and that is no planned work.

@@ -195,6 +195,15 @@ fn a_failure_during_a_gap_begins_before_it_unless_a_heartbeat_says_more() {
 }
 
 #[test]
+fn a_gap_counts_from_the_last_member_list() {
+    let mut cluster = Cluster::new();
+    cluster.sample.age = secs(5);
+    cluster.at(1_005, UP, RUNS);
+    assert_eq!(cluster.tracker.present_gap(1_030), None);
+    assert_eq!(cluster.tracker.present_gap(1_031), Some(Gap { from: 1_000, until: 1_031 }));
+}
+
+#[test]
 fn a_clock_that_is_set_back_gives_no_negative_time() {
     let mut cluster = Cluster::new();
     cluster.at(1_100, silent(20), RunState::Unseen);
