@@ -42,6 +42,8 @@ from recovery_timing import (
 
 # The heartbeats and the renewals of the leader lease repeat within this many seconds.
 CYCLE = 10
+# Agents that have run for less time cannot show that a member has failed alone, while Incus did not answer.
+AGENTS_AGE = 120
 TOTAL = "crash to running"
 # Seconds by the name of the wait.
 Waits = dict[str, float]
@@ -136,9 +138,10 @@ class Crash:
                 stack.callback(part.end)
             galera.start()
             upgrade = [str(program), "db", "upgrade", "--database-url", galera.url(victim)]
-            subprocess.run(upgrade, env=clean_environment(), check=True, stdout=subprocess.DEVNULL)
+            subprocess.run(upgrade, env=clean_environment(), check=True, capture_output=True)
             if case.has_lease:
                 agents.switch_on()
+            agents_began = time.monotonic()
             settings = {
                 "APELORA_BMC_FENCE_AFTER_SECS": str(case.grace_period),
                 "APELORA_NETWORK_LEASE_ROSTER": str(agents.roster),
@@ -158,6 +161,8 @@ class Crash:
                 wait_until(lambda: self.instance in galera.query(victim, inventory), "the leader knows the container")
             if case.has_lease:
                 wait_until(lambda: agents.shown()[victim]["is_protected"], f"{victim} is armed")
+                if case.leads_incus:
+                    time.sleep(max(0, agents_began + AGENTS_AGE + CYCLE - time.monotonic()))
 
             def end_the_rest() -> None:
                 workers[victim].kill()
@@ -179,10 +184,13 @@ class Crash:
         def times(*kinds: str, about: str = self.victim) -> list[float]:
             return [at for at, kind, sentence in notices if kind in kinds and about in sentence]
 
+        intent = min(times("intent", "bar_intent"))
+        # After the loss of its leader, Incus first lists all members as Offline.
+        others_online = [at for at in times("seen", about="as Online") if at < intent]
         ends = {
             "until a worker leads": min(times("elected", about="")) if self.case.leads_workers else crashed_at,
-            "until the leader reads Offline": min(times("grace")),
-            "the rest of the grace period": min(times("intent", "bar_intent")),
+            "until it reads that member alone as Offline": max([min(times("grace")), *others_online]),
+            "the rest of the grace period": intent,
             "until the first Off, or the bar's proof": min(times("power_read", about="reads Off") + times("fenced")),
             "until the start is requested": start.begin,
             "the start": start.end,
