@@ -379,7 +379,8 @@ impl ClusterSnapshot {
             return format!("Worker {worker} has taken the lead and has not judged the cluster yet.");
         };
         let age = ago(pass);
-        let mut sentence = match (has_leader, self.is_current()) {
+        let is_replaced = self.is_taking_over() && !(has_leader && row.epoch == self.lease.epoch);
+        let mut sentence = match (has_leader, self.is_current() || is_replaced) {
             (true, true) if row.epoch == self.lease.epoch => {
                 format!("Worker {worker} leads (epoch {epoch}); its last pass was {age}.")
             }
@@ -471,6 +472,21 @@ mod tests {
                 assert_eq!(snapshot.is_current(), current, "{age:?} {pass:?}");
                 assert_eq!(snapshot.leader().current, current, "{age:?} {pass:?}");
             }
+        }
+    }
+
+    #[test]
+    fn a_takeover_sends_nobody_to_the_workers() {
+        for (age, has_leader, epoch, text) in [
+            (35, false, 3, "No worker leads at the moment; the last pass of w1 was 35 s ago."),
+            (35, true, 2, "A worker has taken the lead (epoch 3) and has not reported yet"),
+            (35, true, 3, "look at its log"),
+            (61, false, 3, "Start `apelora worker`"),
+        ] {
+            let mut snapshot = snapshot(Duration::from_secs(age), Some(0), has_leader, epoch);
+            snapshot.workers = vec![(HOLDER, WorkerReport { competes: true, ..WorkerReport::default() })];
+            let sentence = snapshot.leader().sentence;
+            assert!(sentence.contains(text), "{sentence}");
         }
     }
 
