@@ -50,7 +50,7 @@ impl fmt::Display for Notice {
             Self::GraceStarted { member, grace_period } => write!(
                 f,
                 "The cluster reports {member} as Offline; if it stays Offline for {} s, it may be switched off. After an \
-                 outage of the whole cluster, it can get more time, and after a change of leader less.",
+                 outage of the whole cluster, it can get more time. A new leader may count time that has already passed.",
                 grace_period.as_secs()
             ),
             Self::PowerOffRefused { member, reasons, sentence } => {
