@@ -9,6 +9,7 @@ import contextlib
 import dataclasses
 import functools
 import itertools
+import math
 import os
 import pathlib
 import queue
@@ -123,12 +124,15 @@ class Crash:
             self.cluster.ask("PATCH", "/1.0", {"config": config}, member=self.target)
 
         set_threshold(HEALING_THRESHOLD)
-        crashed_at, start = self.crash(HEALING_INTERVAL, lambda: None)
-        wait_until(
-            lambda: (self.cluster.statuses(self.target) or {}).get(self.victim) == "Evacuated", "healing has ended"
-        )
+        seconds = math.inf
+        # After the loss of its leader, Incus sometimes starts nothing.
+        with contextlib.suppress(TimeoutError):
+            crashed_at, start = self.crash(HEALING_INTERVAL, lambda: None)
+            seconds = start.end - crashed_at
+            statuses = functools.partial(self.cluster.statuses, self.target)
+            wait_until(lambda: (statuses() or {}).get(self.victim) == "Evacuated", "healing has ended")
         set_threshold(0)
-        return {TOTAL: start.end - crashed_at}
+        return {TOTAL: seconds}
 
     def recover(self, program: pathlib.Path) -> Waits:
         cluster, case, victim = self.cluster, self.case, self.victim
@@ -200,8 +204,8 @@ class Crash:
 
 
 def compare(programs: list[pathlib.Path], cases: list[str], rounds: int, count: int) -> None:
-    kinds: list[tuple[str, pathlib.Path | None]] = [*itertools.product(cases, programs)]
-    kinds += [(name, None) for name in cases if name in HEALING_CASES]
+    kinds: list[tuple[str, pathlib.Path | None]] = [(name, None) for name in cases if name in HEALING_CASES]
+    kinds += itertools.product(cases, programs)
     clean_up()
     clusters = [Cluster("7.0", OFFLINE_THRESHOLD) for _ in range(min(count, len(kinds) * rounds))]
     end_at(clusters, signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
