@@ -226,7 +226,7 @@ def https_takes_the_certificate_of_the_user(lab: Lab) -> None:
 def https_is_switched_off(lab: Lab) -> None:
     typist = workers(lab)[1]
     with one_change(typist) as job:
-        job.type(typist, "apelora https disable")
+        assert "HTTPS is off" in job.type(typist, "apelora https disable")
     for host in workers(lab):
         wait(lambda host=host: logs_in(host, ADMIN, ADMIN_PASSWORD) == 200, f"{host.name} serves HTTP on its loopback")
         assert "ConnectionRefusedError" in str(over_https(host, "")), f"{host.name} serves HTTP to the network"

@@ -50,6 +50,8 @@ pub(super) fn run(command: HttpsCommand, environment: &EnvVars) -> Result<(), Co
         lines.push(
             "This host serves HTTPS by its own settings listen, tls_cert and tls_key, which stay.".to_owned(),
         );
+    } else if !is_on {
+        lines.push("The shared HTTPS is off, so each host's own settings say where it listens.".to_owned());
     }
     if !changed.changes.is_empty() {
         wait_for_server();

@@ -153,6 +153,7 @@ fn a_lock_is_ended_by_whoever_began_it_or_with_a_note() {
 
     let refused = site.refused("ben", &["member", "work", "stop", "s2"]);
     assert!(refused.contains("anna keeps the server on") && refused.contains("--note TEXT"), "{refused}");
+    assert!(refused.contains("`apelora member work stop s2 --note TEXT`"), "{refused}");
     let entry = again["entry"].as_str().unwrap();
     let refused = site.refused("ben", &["node", "maintenance", "remove", "s2", entry]);
     assert!(refused.contains("anna keeps the server on"), "{refused}");

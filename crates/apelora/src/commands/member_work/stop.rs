@@ -42,8 +42,20 @@ pub(super) fn run(args: WorkStopArgs, environment: EnvVars) -> Result<(), Comman
             return Err(CommandError::escaped(format_args!("nothing was changed, because {busy}")));
         }
     }
-    let released =
-        api_client::block_on(release_locks(&client, &locks, note.as_deref().filter(|_| is_last_holder)))?;
+    let released = api_client::block_on(async {
+        let mut result = release_locks(&client, &locks, note.as_deref().filter(|_| is_last_holder)).await;
+        // The server's advice releases the lock, but leaves the member evacuated.
+        if let Err(ClientError::Refused(refusal)) = &mut result
+            && refusal.status == 403
+            && is_last_holder
+            && note.is_none()
+        {
+            refusal.message.push_str(&format!(
+                ". `apelora member work stop {quoted} --note TEXT` also brings evacuated instances back"
+            ));
+        }
+        result
+    })?;
     let mut text = if released.is_empty() {
         format!("{member} was not locked.")
     } else {
