@@ -40,8 +40,10 @@ pub(crate) fn obstacle(
 ) -> Option<Cause> {
     // Workers that reach one database by different ways may disagree. One that finds it on the member is enough.
     let is_database_lost = workers.iter().any(|worker| worker.database_hosts.contains(member));
-    let has_database = |worker: &LocatedWorker<'_>| match worker.report.database_copies {
-        SAFE_COPIES.. => !worker.database_hosts.contains(member),
+    // The last report of a worker whose Galera server has died still counts that server.
+    let copies = workers.iter().map(|worker| worker.report.database_copies).min();
+    let has_database = |worker: &LocatedWorker<'_>| match copies {
+        Some(SAFE_COPIES..) => !worker.database_hosts.contains(member),
         _ => !is_database_lost,
     };
     if !leader.hosts.contains(member) && has_database(leader) {
