@@ -18,7 +18,7 @@ from guests.lease import ceph
 from guests.lease.lab import DISKS, Lab
 from guests.lease.leader import BARRED_REBOOT, LEASE
 from guests.lease.member import boot_id, expect_closed, ipv4, reboot
-from guests.lease.whole import clock, formation, ledger, saved
+from guests.lease.whole import cables, clock, formation, ledger, saved
 from guests.lease.whole.formation import CONTAINER, VIRTUAL_MACHINE
 from guests.lease.whole.installation import ask, wait_until_protected
 from guests.lease.whole.ledger import CACHED, SYNCED, VM, Client, Ledgers
@@ -30,6 +30,7 @@ from real_storage_site import hardware_uuids
 
 # In the host's seconds, and in the members'.
 PATIENCE, WITHOUT_CABLES = 900, 120
+HIGHEST_PRIORITY = 32767
 FENCING_ACTIONS = {f"cluster.member.{name}" for name in ("power_off", "bar", "bar_permitted", "fenced")}
 
 
@@ -40,11 +41,27 @@ class Site:
         self.expect_answer("the start of the lab", clock.now())
         formation.wait_until_online(first)
         wait_until_protected(first)
-        self.victim = formation.gateway(rack, first)
+        host = first.shell(f"incus list {CONTAINER} --format csv --columns L")
+        self.victim = next(server for server in rack.servers if server.name == host)
+        self.make_gateway(self.victim)
         self.others = [server for server in rack.servers if server is not self.victim]
         equal(self.places(), dict.fromkeys((CONTAINER, VIRTUAL_MACHINE), self.victim.name), "the instances' members")
         leader = ask(first, "member list")["leader"]["worker"]
         lab.note(f"{self.victim.name} is the gateway, and has both instances; the leading worker is {leader}")
+
+    def make_gateway(self, server: Server) -> None:
+        """OVN's first gateway, which got the instances, need not be the one with the highest priority."""
+        if formation.gateway(self.rack, server) is server:
+            return
+        priorities = server.shell(f"""
+            export OVN_NB_DB={formation.databases(6641)}
+            ovn-nbctl --format=csv --no-headings --columns=chassis_name,priority list ha_chassis
+            group=$(ovn-nbctl --bare --columns=name list ha_chassis_group)
+            ovn-nbctl ha-chassis-group-add-chassis "$group" {server.name} {HIGHEST_PRIORITY}
+        """)
+        self.lab.note(f"{server.name} gets the highest priority as a gateway; they were {priorities.split()}")
+        wait_until(lambda: formation.gateway(self.rack, server) is server, f"{server.name} is the gateway", every=3)
+        self.expect_answer("the change of the gateway", clock.now())
 
     def places(self) -> dict[str, str]:
         listed = self.others[0].shell("incus list status=running --format csv --columns nL")
@@ -190,7 +207,9 @@ def exclusive_lock(lab: Lab) -> None:
 def cut_heals(lab: Lab) -> None:
     """The member is cut off with writes under way and a dirty page. Its network returns after the restarts."""
     with site_in(lab) as site:
-        victim = site.victim
+        victim, of_ovn = site.victim, {cables.TUNNEL, cables.ROUTER}
+        sent = cables.count_sent(victim, 10)
+        assert of_ovn <= sent.keys(), f"an open valve passes only {sent}"
         victim.cut()
         before = site.expect_recovery("the cut", clock.now(), "cut-off")
         waiting = victim.shell("cat /sys/block/rbd*/inflight").split()[1::2]
@@ -198,8 +217,10 @@ def cut_heals(lab: Lab) -> None:
         victim.shell("pgrep -f qemu-system-x86_6[4]")
         victim.heal()
         healed_at = clock.now()
-        wait_until(victim.was_reset, f"{victim.name} resets itself", (BARRED_REBOOT + 60) * clock.SLOWDOWN)
-        lab.note(f"it resets itself {clock.now() - healed_at:.0f} s after the cut has healed")
+        sent = cables.count_sent(victim, (BARRED_REBOOT + 60) * clock.SLOWDOWN, until=victim.was_reset)
+        assert victim.was_reset(), f"{victim.name} has not reset itself"
+        lab.note(f"it resets itself {clock.now() - healed_at:.0f} s after the cut has healed, and has sent {sent}")
+        assert "lease" in sent and not of_ovn & sent.keys(), sent
         assert clock.now() - healed_at > BARRED_REBOOT - 10, "the valve did not have to hold"
         lab.note(f"meanwhile the client waited for at most {site.client.longest_pause(healed_at):.0f} s")
         assert site.client.longest_pause(healed_at) < LEASE / 2, "the barred gateway has drawn the requests to itself"
