@@ -193,6 +193,9 @@ def open_vswitch(lab: Lab) -> None:
             ("set open_vswitch . other_config:hw-offload=true", "offloads"),
         ):
             expect_release(f"ovs-vsctl {change}", words)
+        # The daemon keeps offloading without the setting.
+        site.guest.shell("ovs-vsctl remove open_vswitch . other_config hw-offload")
+        expect_release("systemctl restart apelora-lease; sleep 15", "offloads")
 
 
 def stalled_card(lab: Lab) -> None:

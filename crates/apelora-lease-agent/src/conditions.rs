@@ -24,6 +24,7 @@ const FAILED_FOR: Duration = Duration::from_secs(10);
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How many checks in a row the holder may leave unanswered.
 const SILENT_CHECKS: u32 = 3;
+const RUN_IS_FULL: &str = "its /run is full; free some space there";
 
 /// The member that is checked.
 #[derive(Clone, Debug)]
@@ -163,6 +164,16 @@ impl Checker {
         if let Some(switch) = read {
             self.switch = switch;
         }
+        if self.switch.offloads() {
+            self.paths.set(Flag::Offloaded, true).map_err(|_| RUN_IS_FULL)?;
+        }
+        if self.paths.read(Flag::Offloaded) != Ok(false) {
+            return Err(
+                "its Open vSwitch offloads or has done so in this boot (hw-offload), which may bypass the valve; \
+                 switch that off and reboot, or use a BMC"
+                    .into(),
+            );
+        }
         match self.switch.untested() {
             Some(hindrance) => Err(hindrance),
             None if subject.may_use_open_vswitch => Ok(()),
@@ -219,9 +230,7 @@ impl Checker {
             let pause = if why.starts_with(probe::UNFINISHED) { Duration::ZERO } else { FAILED_FOR };
             self.probed = Some((clock::now() + pause, generation, why.clone()));
         })?;
-        self.paths
-            .set(Flag::Probed(generation), true)
-            .map_err(|_| "its /run is full; free some space there".into())
+        self.paths.set(Flag::Probed(generation), true).map_err(|_| RUN_IS_FULL.into())
     }
 }
 

@@ -142,15 +142,18 @@ impl Switch {
         })
     }
 
-    /// The first setting that bypasses the valve or was not tested with it, as a hindrance.
+    pub fn offloads(&self) -> bool {
+        self.is_set("hw-offload")
+    }
+
+    fn is_set(&self, key: &str) -> bool {
+        let mut values = self.settings.iter().filter_map(|it| get(&it.other_config, key));
+        values.any(|value| !value.eq_ignore_ascii_case("false"))
+    }
+
+    /// The first setting but offload that bypasses the valve or was not tested with it, as a hindrance.
     pub fn untested(&self) -> Option<String> {
-        let is_set = |key| {
-            let mut values = self.settings.iter().filter_map(|it| get(&it.other_config, key));
-            values.any(|value| !value.eq_ignore_ascii_case("false"))
-        };
-        let bypass = if is_set("hw-offload") {
-            Some("offloads (hw-offload)".to_owned())
-        } else if is_set("dpdk-init") || self.settings.iter().any(|it| it.dpdk_initialized) {
+        let bypass = if self.is_set("dpdk-init") || self.settings.iter().any(|it| it.dpdk_initialized) {
             Some("uses DPDK".to_owned())
         } else {
             let bridge = self.bridges.iter().find(|it| !matches!(it.datapath_type.as_str(), "" | "system"));
@@ -231,9 +234,9 @@ pub mod tests {
     #[test]
     fn only_the_kernels_datapath_with_tested_ports_may_arm() {
         let setting = |key, value| with(0, "", "other_config", json!(["map", [[key, value]]]));
-        assert_eq!((recorded().untested(), setting("hw-offload", "False").untested()), (None, None));
+        assert_eq!((recorded().untested(), recorded().offloads()), (None, false));
+        assert_eq!(["False", "TRUE"].map(|value| setting("hw-offload", value).offloads()), [false, true]);
         for (switch, words) in [
-            (setting("hw-offload", "TRUE"), "offloads"),
             (setting("dpdk-init", "try"), "DPDK"),
             (with(0, "", "dpdk_initialized", json!(true)), "DPDK"),
             (with(1, "br-int", "datapath_type", json!("netdev")), "br-int in user space"),

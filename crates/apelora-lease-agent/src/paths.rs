@@ -30,6 +30,8 @@ pub enum Flag {
     Synced,
     /// The probe has passed with the roster of this generation.
     Probed(u64),
+    /// Open vSwitch has had `hw-offload`. Its daemon keeps offloading after the setting is removed.
+    Offloaded,
 }
 
 impl Paths {
@@ -78,6 +80,7 @@ impl Paths {
             Flag::Released => self.run("released"),
             Flag::Barred => self.run("barred"),
             Flag::Synced => self.run("synced"),
+            Flag::Offloaded => self.run("offloaded"),
             Flag::Probed(generation) => self.run(&format!("probed-{generation}")),
         }
     }
