@@ -71,14 +71,8 @@ pub struct Conditions(Arc<Mutex<Shared>>);
 impl Conditions {
     pub fn start(paths: &Paths, has_systemd: bool) -> Result<Self> {
         let conditions = Self::default();
-        let checker = Checker {
-            paths: paths.clone(),
-            has_systemd,
-            slow: None,
-            probed: None,
-            silent: 0,
-            switch: Switch::default(),
-        };
+        let checker =
+            Checker { paths: paths.clone(), has_systemd, slow: None, probed: None, silent: 0, switch: None };
         let shared = conditions.clone();
         process::start_thread(move || checker.run(&shared)).map(|()| conditions)
     }
@@ -109,7 +103,7 @@ struct Checker {
     probed: Option<(Time, u64, String)>,
     silent: u32,
     /// The latest answer of Open vSwitch.
-    switch: Switch,
+    switch: Option<Switch>,
 }
 
 impl Checker {
@@ -142,10 +136,15 @@ impl Checker {
         if let Some(hindrance) = devices::untested(&layout.links) {
             return Err(hindrance);
         }
-        if open_vswitch::is_in_use(&layout.links) {
-            self.check_open_vswitch(subject)?;
-        }
-        let sound = layout.sound_ways(&self.switch, &subject.roster, subject.seat, subject.is_armed)?;
+        let empty = Switch::default();
+        let switch = if open_vswitch::is_in_use(&layout.links) {
+            self.check_open_vswitch(subject, &layout.links)?
+        } else {
+            Some(&empty)
+        };
+        let sound = switch
+            .map(|switch| layout.sound_ways(switch, &subject.roster, subject.seat, subject.is_armed))
+            .transpose()?;
         check_tc(subject, &layout.links)?;
         let (until, outcome) = self.slow.take().filter(|it| clock::now() < it.0).unwrap_or_else(|| {
             let outcome = self.check_gate(subject).and_then(|()| check_flowtables(subject));
@@ -153,18 +152,18 @@ impl Checker {
         });
         self.slow = Some((until, outcome.clone()));
         outcome?;
-        self.check_probe(&sound, subject.seat)
+        sound.map_or(Ok(()), |sound| self.check_probe(&sound, subject.seat))
     }
 
-    fn check_open_vswitch(&mut self, subject: &Subject) -> Result<()> {
+    /// Gives `None` for an armed member whose database has hung since this agent began.
+    fn check_open_vswitch(&mut self, subject: &Subject, links: &[Link]) -> Result<Option<&Switch>> {
         let read = subject.unless_late(Switch::read()).map_err(|error| {
             let socket = open_vswitch::SOCKET;
             format!("its Open vSwitch cannot be read ({error}); it must listen at {socket}, as root")
         })?;
-        if let Some(switch) = read {
-            self.switch = switch;
-        }
-        if self.switch.offloads() {
+        self.switch = read.or(self.switch.take());
+        let Some(switch) = &self.switch else { return Ok(None) };
+        if switch.offloads() {
             self.paths.set(Flag::Offloaded, true).map_err(|_| RUN_IS_FULL)?;
         }
         if self.paths.read(Flag::Offloaded) != Ok(false) {
@@ -174,9 +173,9 @@ impl Checker {
                     .into(),
             );
         }
-        match self.switch.untested() {
+        match switch.untested().or_else(|| switch.unknown_datapath(links)) {
             Some(hindrance) => Err(hindrance),
-            None if subject.may_use_open_vswitch => Ok(()),
+            None if subject.may_use_open_vswitch => Ok(Some(switch)),
             None => Err(OPEN_VSWITCH_IS_NEW.to_owned()),
         }
     }

@@ -17,6 +17,9 @@ use crate::netlink::Link;
 pub const SOCKET: &str = "/run/openvswitch/db.sock";
 /// The kind of the kernel's datapath, and of each bridge's internal ports.
 pub const KIND: &str = "openvswitch";
+/// The devices of the two datapaths themselves.
+const KERNEL_DATAPATH: &str = "ovs-system";
+const USER_DATAPATH: &str = "ovs-netdev";
 const PATIENCE: Duration = Duration::from_secs(2);
 const MAX_ANSWER: u64 = 16 << 20;
 /// The types of interfaces that the valve was tested with.
@@ -24,7 +27,7 @@ const TESTED: [&str; 5] = ["", "system", "internal", "patch", "geneve"];
 
 /// Whether the host has a datapath. Its devices are down while it forwards.
 pub fn is_in_use(links: &[Link]) -> bool {
-    links.iter().any(|link| link.kind == KIND || link.name == "ovs-netdev")
+    links.iter().any(|link| link.kind == KIND || link.name == USER_DATAPATH)
 }
 
 /// The rows that matter.
@@ -177,6 +180,24 @@ impl Switch {
         ))
     }
 
+    /// A datapath that this database does not describe, as a hindrance. Call this after [`Self::untested`].
+    ///
+    /// One known bridge is enough, because the kernel's bridges follow the database's with a delay.
+    pub fn unknown_datapath(&self, links: &[Link]) -> Option<String> {
+        if links.iter().any(|link| link.name == USER_DATAPATH) {
+            return Some(format!(
+                "it has {USER_DATAPATH}, the device of an Open vSwitch in user space; remove that and reboot, or use a BMC"
+            ));
+        }
+        let mut ports =
+            links.iter().filter(|link| link.kind == KIND && link.name != KERNEL_DATAPATH).peekable();
+        let name = &ports.peek().copied()?.name;
+        let is_known = ports.any(|link| self.interfaces.values().any(|it| it.name == link.name));
+        (!is_known).then(|| {
+            format!("the Open vSwitch at {SOCKET} does not know {name}; link that path to the one in use")
+        })
+    }
+
     /// The host's devices through which the internal port `name` sends.
     ///
     /// The error names a part of its bridge that may stop working behind a closed valve.
@@ -215,6 +236,7 @@ impl Switch {
 #[cfg(test)]
 pub mod tests {
     use super::*;
+    use crate::devices::tests::link;
 
     /// A member with its address and OVN's uplink on the bridge `lan`, whose card is `eth0`.
     const RECORDED: &str = include_str!("../../../tests/data/open-vswitch/member.json");
@@ -247,6 +269,20 @@ pub mod tests {
         ] {
             assert!(switch.untested().unwrap().contains(words), "{words}");
         }
+    }
+
+    #[test]
+    fn the_database_of_another_open_vswitch_says_nothing_about_the_datapath() {
+        let links = [
+            link(1, "ovs-system", KIND),
+            link(2, "deleted", KIND),
+            link(3, "br-int", KIND),
+            link(4, "ovs-netdev", "tun"),
+        ];
+        assert_eq!(Switch::default().unknown_datapath(&links[..1]), None);
+        assert_eq!(recorded().unknown_datapath(&links[..3]), None);
+        assert!(Switch::default().unknown_datapath(&links[2..3]).unwrap().contains("does not know br-int"));
+        assert!(recorded().unknown_datapath(&links).unwrap().contains("in user space"));
     }
 
     #[test]
