@@ -71,6 +71,7 @@ def setup_offers_the_lease(lab: Lab) -> None:
 def enable_says_what_can_happen_and_probes_each_member(lab: Lab) -> None:
     screen = words(lab.members[1].type("apelora network-lease enable", YES))
     assert "REBOOTS" in screen.partition("Type yes to go on")[0], screen
+    assert "exclusive-lock" in screen, screen
     for host in lab.members:
         assert f"{host.name} ({host.cluster_address}, {host.address})" in screen, "the second network is not used"
     equal(re.findall(r"(\S+) can arm\.", screen), list(lab.cluster.members), screen)
