@@ -40,7 +40,7 @@ pub struct NicTie {
     pub missing: BTreeMap<String, Vec<MemberName>>,
     /// For each parent, the members that have not said whether they have it.
     pub unchecked: BTreeMap<String, Vec<MemberName>>,
-    /// The labels of the profile's instances that other devices tie to their members.
+    /// The labels of the profile's instances that other devices or profiles tie to their members.
     pub must_stay: Vec<String>,
     /// Whether `must_stay` may be incomplete, because the settings of some instances could not be read.
     pub has_unread: bool,

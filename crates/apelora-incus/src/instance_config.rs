@@ -43,6 +43,8 @@ pub struct InstanceConfig {
     pub migration_stateful: bool,
     /// `cluster.evacuate` as reported by Incus. The value is `None` if it is not set.
     pub evacuate: Option<String>,
+    /// Whether the instance itself sets `cluster.evacuate`, so that no profile can change it.
+    pub has_own_evacuate: bool,
     /// `volatile.evacuate.origin`: the member that an evacuation has taken the instance from.
     pub evacuated_from: Option<String>,
     /// `volatile.last_state.power` as reported by Incus. The value is `RUNNING` if the instance was running.
@@ -220,7 +222,7 @@ pub(crate) struct RawConfig {
     stateful: Option<bool>,
     // If the member is unreachable, `config` and `devices` are null and the `expanded_*` fields are missing.
     #[serde(deserialize_with = "nullable")]
-    config: Option<JsonObject<IgnoredAny>>,
+    config: Option<BTreeMap<String, IgnoredAny>>,
     #[serde(deserialize_with = "nullable")]
     devices: Option<BTreeMap<String, IgnoredAny>>,
     profiles: Option<Vec<String>>,
@@ -279,9 +281,7 @@ impl RawConfig {
         if self.config.is_some() != self.devices.is_some() {
             return Err(invalid_answer(path, "one of config and devices is null and the other is not"));
         }
-        if self.config.is_none() {
-            return Ok(None);
-        }
+        let Some(own_settings) = self.config else { return Ok(None) };
         // The server omits an empty map.
         let settings = self.expanded_config.map(|JsonObject(settings)| settings).unwrap_or_default();
         let devices = self.expanded_devices.map_or_else(BTreeMap::new, |devices| devices.0);
@@ -316,6 +316,7 @@ impl RawConfig {
             stateful: self.stateful.unwrap_or(false),
             migration_stateful: is_true(settings.migration_stateful.as_deref()),
             evacuate: non_empty(settings.evacuate),
+            has_own_evacuate: own_settings.contains_key("cluster.evacuate"),
             evacuated_from: non_empty(settings.evacuated_from),
             last_power: non_empty(settings.last_power),
             memory: non_empty(settings.memory),

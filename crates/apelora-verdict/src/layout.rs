@@ -6,6 +6,7 @@ use apelora_api::{Finding, FindingCode as Code};
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::foreign_text::{quotable, shell_quote};
 use apelora_fencing::layout::{Layout, NicTie};
+use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::restart_plan::StayReason;
 use apelora_fencing::{MemberName, Product};
 
@@ -54,9 +55,10 @@ pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, placed: &[P
         let members =
             facts.members().map(|it| it.name).filter(|name| tied.iter().any(|it| it.member == *name));
         let sentence = format!(
-            "{names} would not restart elsewhere, because {} does not manage {}. {} {advice}",
+            "{names} would not restart elsewhere, because {} does not manage {}.{} {} {advice}",
             leading.product.name(),
             nics(tie),
+            other_owners(tie, &names),
             parents(tie),
         );
         let draft = finding(Code::UnmanagedNic, sentence).about(&members.collect());
@@ -80,18 +82,31 @@ fn nics(tie: &NicTie) -> String {
     format!("the {} {nics}", nics.pick("NIC", "NICs"))
 }
 
+/// Names the instances that are no risk now, such as stopped ones, if a NIC may be theirs alone.
+fn other_owners(tie: &NicTie, named: &Names) -> String {
+    let labels = tie.instances.iter().map(|(project, name)| InstanceId::label(project, name));
+    let others: Names = labels.filter(|it| tie.nics.len() > 1 && !named.0.contains(it)).collect();
+    if others.is_empty() { String::new() } else { format!(" That includes the NICs of {others}.") }
+}
+
 /// Says whether the other servers could take the NICs.
 fn parents(tie: &NicTie) -> String {
     let named =
         |(parent, members): (&String, &Vec<MemberName>)| (quotable(parent), Names::from_iter(members));
     let all: BTreeSet<_> = tie.nics.iter().filter_map(|(_, it)| it.as_deref().map(quotable)).collect();
-    match (tie.missing.first_key_value().map(named), tie.unchecked.first_key_value().map(named)) {
-        (Some((parent, members)), _) => format!("First add {parent} on {members}, where it is missing."),
-        (None, Some((parent, members))) => {
-            format!("First make sure that {parent} exists on {members}: Apelora could not check that.")
-        }
-        (None, None) if all.is_empty() => "That needs no interface of the host.".to_owned(),
-        (None, None) => format!("Every server has {}.", Names::from_iter(all)),
+    let missing = tie
+        .missing
+        .iter()
+        .map(named)
+        .map(|(parent, members)| format!("add {parent} on {members}, where it is missing."));
+    let unchecked = tie.unchecked.iter().map(named).map(|(parent, members)| {
+        format!("make sure that {parent} exists on {members}: Apelora could not check that.")
+    });
+    let steps: Vec<_> = missing.chain(unchecked).collect();
+    match steps[..] {
+        [] if all.is_empty() => "That needs no interface of the host.".to_owned(),
+        [] => format!("Every server has {}.", Names::from_iter(all)),
+        _ => format!("First {}", steps.join(" Also ")),
     }
 }
 
@@ -113,7 +128,9 @@ fn advice(tie: &NicTie, first: &Placed<'_>, product: Product) -> (String, Option
         Some(on_profile) => {
             let others = match tie.must_stay.join(", ") {
                 names if names.is_empty() => "may also move instances that cannot be read now".to_owned(),
-                names => format!("would also move instances with other local devices: {names}"),
+                names => format!(
+                    "may also move instances that another profile keeps in place, or that have other local devices: {names}"
+                ),
             };
             (format!("{one_by_one} `{on_profile}` does it for all, but {others}."), on_instance)
         }

@@ -98,6 +98,8 @@ async fn the_settings_for_a_restart_are_read() {
         ..plain
     };
     assert_eq!(config(&entry).await, expected);
+    entry["config"]["cluster.evacuate"] = json!("refresh-migrate");
+    assert!(config(&entry).await.has_own_evacuate && !expected.has_own_evacuate);
     for delay in ["-5", "1.5", "soon", ""] {
         entry["expanded_config"]["boot.autostart.delay"] = json!(delay);
         assert_eq!(config(&entry).await.autostart_delay, Duration::ZERO, "{delay}");

@@ -61,6 +61,20 @@ fn no_command_is_offered_until_every_server_is_known_to_have_the_parent() {
 }
 
 #[test]
+fn every_parent_that_may_be_missing_is_named_and_so_is_a_stopped_owner() {
+    let on = |parent: &str, member: &str| (parent.to_owned(), vec![member.into()]);
+    let cluster = tied(|tie| {
+        tie.instances.insert(("default".into(), "old".into()));
+        tie.nics.insert(("eth0".into(), Some("br1".into())));
+        tie.missing = [on("br0", "s4"), on("br1", "s3")].into();
+        tie.unchecked = [on("br1", "s1")].into();
+    });
+    let words = "That includes the NICs of old. First add br0 on s4, where it is missing. Also add br1 on s3, \
+                 where it is missing. Also make sure that br1 exists on s1:";
+    assert_advice(&cluster, words, None);
+}
+
+#[test]
 fn the_offered_command_moves_nothing_that_must_stay() {
     assert_advice(
         &tied(|tie| tie.must_stay = vec!["gpu".into()]),

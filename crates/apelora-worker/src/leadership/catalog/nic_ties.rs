@@ -60,9 +60,12 @@ impl Catalog {
         }
         for (profile, tie) in &mut ties {
             let Some(profile) = profile else { continue };
-            let others = tied.iter().filter(|it| it.profiles.contains(profile) && it.needs_more_than(tie));
-            tie.must_stay =
-                others.map(|it| InstanceId::label(&it.instance.project, &it.instance.name)).collect();
+            let needy = tied.iter().filter(|it| it.needs_more_than(tie)).map(|it| it.instance);
+            let stopping = instances
+                .iter()
+                .filter(|it| it.config.as_ref().is_some_and(|it| evacuate(it) == Evacuate::Stop));
+            let others = needy.chain(stopping).filter(|it| self.deciding_profiles(it).contains(profile));
+            tie.must_stay = others.map(|it| InstanceId::label(&it.project, &it.name)).collect();
             tie.has_unread = instances.iter().any(|instance| instance.config.is_none());
         }
         ties.into_values().collect()
@@ -71,16 +74,28 @@ impl Catalog {
     fn tied<'a>(&self, instance: &'a Instance, managed_bridges: &BTreeSet<String>) -> Option<Tied<'a>> {
         let config = instance.config.as_ref()?;
         let devices: Vec<_> = config.devices.iter().filter(|it| !it.can_migrate(managed_bridges)).collect();
-        if devices.is_empty() || Evacuate::from_setting(config.evacuate.as_deref()) != Evacuate::Auto {
+        if devices.is_empty() || evacuate(config) != Evacuate::Auto {
             return None;
         }
+        let profiles = if config.evacuate.is_none() { self.deciding_profiles(instance) } else { Vec::new() };
+        Some(Tied { instance, config, devices, profiles })
+    }
+
+    /// The profiles in which a new `cluster.evacuate` may change the instance's. A later profile overrides an earlier one.
+    fn deciding_profiles(&self, instance: &Instance) -> Vec<Profile> {
+        let Some(config) = instance.config.as_ref().filter(|it| !it.has_own_evacuate) else {
+            return Vec::new();
+        };
         let project = if self.default_profile_projects.contains(&instance.project) {
             "default"
         } else {
             &instance.project
         };
-        let profiles = config.profiles.iter().filter(|_| config.evacuate.is_none());
-        let profiles = profiles.map(|name| (project.to_owned(), name.clone())).collect();
-        Some(Tied { instance, config, devices, profiles })
+        let profiles = config.profiles.iter().skip(config.evacuate.is_some().into());
+        profiles.map(|name| (project.to_owned(), name.clone())).collect()
     }
+}
+
+fn evacuate(config: &InstanceConfig) -> Evacuate {
+    Evacuate::from_setting(config.evacuate.as_deref())
 }

@@ -256,3 +256,23 @@ fn a_profile_is_advised_with_all_that_it_would_move_wrongly() {
     let sharing = Catalog { default_profile_projects: ["team".to_owned()].into(), ..catalog() };
     assert_eq!(ties(&sharing, &instances)[0], "default/default: web [team/card team/unchecked gpu]");
 }
+
+#[test]
+fn the_advised_profile_may_override_what_an_earlier_one_sets() {
+    let with = |name, value: &str, profiles: [&str; 2], has_own_evacuate| {
+        on_bridge(name, |it| {
+            add_gpu(it);
+            (it.evacuate, it.has_own_evacuate) = (Some(value.into()), has_own_evacuate);
+            it.profiles = profiles.map(String::from).into();
+        })
+    };
+    let instances = [
+        on_bridge("web", |_| {}),
+        with("auto", "auto", ["pin", "default"], false),
+        with("pinned", "stop", ["pin", "default"], false),
+        with("pinned-later", "stop", ["default", "pin"], false),
+        with("own", "stop", ["pin", "default"], true),
+        with("moves", "migrate", ["pin", "default"], false),
+    ];
+    assert_eq!(ties(&catalog(), &instances), ["team/default: web [team/auto team/pinned]"]);
+}
