@@ -254,11 +254,13 @@ def rolling_reboot(lab: Lab) -> None:
     """Each member reboots in turn. Incus stops its instances and starts them again, and Apelora leaves them to it."""
     with site_in(lab) as site:
         bmcs, start = add_bmc(lab, site.victim), 1
-        for server in site.rack.servers:
+        for count, server in enumerate(site.rack.servers, 1):
             other = next(one for one in site.rack.servers if one is not server)
             began = clock.now()
             reboot(server)
             site.rack.wait_for_boot(server)
+            locks = ask(other, "audit list --action cluster.member.shutdown_began")
+            assert len(locks) >= count, f"{server.name} has taken no shutdown lock: {locks}"
             formation.wait_until_online(other)
             start += server is site.victim
             site.expect_answer(f"the return of {server.name}", clock.now(), start)

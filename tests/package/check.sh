@@ -267,6 +267,15 @@ PYTHON
   booted systemctl start apelora-shutdown && booted systemctl restart apelora-shutdown || return 1
   [[ $(shutdown_locks) = 0 ]] || { echo "a restart of the unit took the lock"; return 1; }
   init=$(cat "$root.boot/pid")
+  # The database is busy for longer than one try.
+  read -r _ < <(python3 - "$root/var/lib/apelora/apelora.db" <<'PYTHON'
+import sqlite3, sys, time
+with sqlite3.connect(sys.argv[1]) as db:
+    db.execute("BEGIN IMMEDIATE")
+    print("busy", flush=True)
+    time.sleep(7)
+PYTHON
+  ) || return 1
   booted systemctl poweroff
   for _ in $(seq 1 600); do
     [[ -e /proc/$init ]] || break
