@@ -115,7 +115,8 @@ class Site:
         return ledgers
 
     def expect_nobody_fenced(self) -> None:
-        actions = {row["action"] for row in ask(self.others[0], "audit list")}
+        """The audit trail also has a row for a power-off that a guard has refused."""
+        actions = {row["action"] for row in ask(self.others[0], "audit list") if row["outcome"] != "refused"}
         assert actions, "the audit trail is empty"
         equal(actions & FENCING_ACTIONS, set(), "audited steps")
 
