@@ -55,6 +55,7 @@ fn instance(change: impl FnOnce(&mut InstanceConfig)) -> apelora_incus::Instance
         stateful: false,
         migration_stateful: false,
         evacuate: None,
+        has_own_evacuate: false,
         evacuated_from: None,
         last_power: Some("RUNNING".into()),
         memory: None,
