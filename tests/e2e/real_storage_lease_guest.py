@@ -181,7 +181,9 @@ def open_vswitch(lab: Lab) -> None:
             site.regain_lease(version)
             # From now on, every frame makes a detour through user space, where it loses its socket.
             site.guest.shell("ovs-vsctl set open_vswitch . other_config:flow-limit=0")
-        site.guest.shell("kill -STOP $(</run/openvswitch/ovsdb-server.pid); systemctl restart apelora-lease; sleep 15")
+        site.guest.shell("kill -STOP $(</run/openvswitch/ovsdb-server.pid)")
+        # A clean stop would release it.
+        site.guest.shell("systemctl kill --signal=KILL apelora-lease; sleep 15")
         site.leader.wait_for(["m1"], lambda it: it.valve == "open" and not it.hindrance, "it stays armed")
         site.guest.shell("kill -CONT $(</run/openvswitch/ovsdb-server.pid)")
         expect_release("mv /run/openvswitch/db.{sock,away}", "cannot be read")
