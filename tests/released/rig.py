@@ -72,6 +72,8 @@ class Rig:
         self.closed: dict[int, socket.socket] = {}
         # The ports of the servers on other copies of the data, by the names of the copies.
         self.others: dict[str, int] = {}
+        # The ports that the recorded data names.
+        self.recorded_ports: set[int] = set()
 
     def run(self, *args: str, input: str = "", **more: str) -> subprocess.CompletedProcess[str]:
         env = self.env | more
@@ -86,7 +88,7 @@ class Rig:
         )
 
     def start(self, args: list[str], listen: str, **env: str) -> int:
-        port = free_port(self.closed)
+        port = self.new_port()
         log = self.folder / f"{args[0]}-{port}.log"
         with log.open("w") as output:
             process = subprocess.Popen(
@@ -115,9 +117,15 @@ class Rig:
         if self.receiver:
             self.receiver.close()
 
+    def new_port(self) -> int:
+        """A free port that the data does not name, because the rig's own ports are masked in the answers."""
+        while (port := free_port({*self.closed, *self.recorded_ports})) in self.recorded_ports:
+            pass
+        return port
+
     def closed_port(self) -> int:
         """Reserves a port that takes no connection."""
-        port, bound = free_port(self.closed), socket.socket()
+        port, bound = self.new_port(), socket.socket()
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         bound.bind(("127.0.0.1", port))
         self.closed[port] = bound
@@ -141,6 +149,7 @@ class Rig:
             (self.folder / "backup.db").write_bytes(gzip.decompress((release / "backup.db.gz").read_bytes()))
             (self.folder / "backup.db.sha256").write_bytes((release / "backup.db.sha256").read_bytes())
         dump = (release / "database.sql").read_text(encoding="utf-8")
+        self.recorded_ports = set(map(int, re.findall(r"127\.0\.0\.1:([1-9]\d*)", dump)))
         if ":RECEIVER" in dump:
             self.receiver = Receiver(free_port())
             dump = dump.replace(":RECEIVER", f":{self.receiver.server_port}")
