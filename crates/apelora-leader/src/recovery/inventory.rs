@@ -127,9 +127,9 @@ impl Entry {
         }
         let was_unseen = doubt == Some(StartDoubt::WasUnseen)
             || self.sighting.as_ref().is_none_or(|seen| seen.problem.is_some());
-        let has_stopped = listed.state == InstanceState::Error
-            || self.settings.as_ref().is_some_and(|before| before.is_running);
+        let has_stopped = self.settings.as_ref().is_some_and(|before| before.is_running);
         let stop = self.stop.or_else(|| has_stopped.then(|| Stop::new(cx.now, ran_at)));
+        let stop = stop.or_else(|| (listed.state == InstanceState::Error).then(|| Stop::by_owner(cx.now)));
         self.stop = stop.and_then(|mut stop| {
             stop.was_unseen |= was_unseen;
             stop.ran_after(ran_at).after(cx.now, (listed.state, settings), member.booted_at())

@@ -14,6 +14,8 @@ use super::event::InstanceState;
 const REMARK_TIME: Duration = Duration::from_secs(30);
 /// How long a stop that seems to be the owner's is reviewed. The member's uptime may arrive late.
 const REVIEW_TIME: Duration = Duration::from_secs(90);
+/// How long an `Error` lasts before a message tells a person of it.
+const BRIEF_ERROR: Duration = Duration::from_secs(90);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StopCause {
@@ -41,12 +43,26 @@ pub(super) struct Stop {
     cleared_at: Option<BootTime>,
     /// Whether the instance has been out of sight since it ran.
     pub(super) was_unseen: bool,
+    /// The unwanted `cause` and the `ran_at` that an `Error` has replaced.
+    before_error: Option<(StopCause, BootTime)>,
 }
 
 impl Stop {
     /// Begins to follow an instance that ran at `ran_at`.
     pub(super) const fn new(now: BootTime, ran_at: BootTime) -> Self {
-        Self { cause: StopCause::Interrupted, since: now, ran_at, cleared_at: None, was_unseen: false }
+        Self {
+            cause: StopCause::Interrupted,
+            since: now,
+            ran_at,
+            cleared_at: None,
+            was_unseen: false,
+            before_error: None,
+        }
+    }
+
+    /// Begins to follow an instance that its owner had left stopped.
+    pub(super) const fn by_owner(now: BootTime) -> Self {
+        Self { cause: StopCause::Owner, ..Self::new(now, now) }
     }
 
     /// Begins to follow an instance that was down, and then listed as running only for a moment.
@@ -77,6 +93,12 @@ impl Stop {
         (state, settings): (InstanceState, &Instance),
         booted_at: Option<BootTime>,
     ) -> Option<Self> {
+        // Incus may list an `Error` while it cleans up after a failed start. That ends without a person.
+        let is_brief = state != InstanceState::Error && now.since(self.since) <= BRIEF_ERROR;
+        if let Some((cause, ran_at)) = self.before_error.filter(|_| is_brief) {
+            let before = Self { cause, ran_at, since: now, before_error: None, ..self };
+            return before.after(now, (state, settings), booted_at);
+        }
         let cleared_at = self.cleared_at.unwrap_or(now);
         let cause = match (self.cause, booted_at) {
             _ if state == InstanceState::Error => StopCause::Error,
@@ -104,6 +126,11 @@ impl Stop {
             // A person who ends an `Error` stops the instance.
             ran_at: if cause == StopCause::Error { now } else { self.ran_at },
             cleared_at: is_cleared.then_some(cleared_at),
+            before_error: match (self.cause, cause) {
+                (StopCause::Error, StopCause::Error) => self.before_error,
+                (_, StopCause::Error) if self.is_unwanted() => Some((self.cause, self.ran_at)),
+                _ => None,
+            },
             ..self
         })
     }
@@ -157,6 +184,27 @@ mod tests {
     fn a_state_that_is_cleared_long_after_the_stop_is_a_failed_start() {
         assert_eq!(cause(false, &[(110, true, Some(50)), (115, false, Some(50))]), Some(Owner));
         assert_eq!(cause(false, &[(110, true, Some(50)), (300, false, Some(50))]), Some(FailedStart));
+    }
+
+    #[test]
+    fn a_brief_error_hides_no_failed_start_and_makes_none() {
+        let at = |seconds| BootTime::new(Duration::from_secs(seconds));
+        let settings = Instance { was_running: false, ..Instance::new("default", "db", "s1".into()) };
+        let ran = Stop::new(at(200), at(100));
+        let sightings =
+            [(200, InstanceState::Error), (220, InstanceState::Error), (240, InstanceState::Stopped)];
+        for (first, boot, expected) in [
+            (ran, Some(150), FailedStart),
+            (ran, Some(50), Owner),
+            (Stop { was_unseen: true, ..ran }, None, Unclear),
+            (Stop::failed_start(at(200), at(195)), Some(150), FailedStart),
+            (Stop::by_owner(at(200)), Some(150), Owner),
+        ] {
+            let last = sightings
+                .iter()
+                .try_fold(first, |stop, &(now, state)| stop.after(at(now), (state, &settings), boot.map(at)));
+            assert_eq!(last.unwrap().cause, expected, "{first:?} {boot:?}");
+        }
     }
 
     #[test]
