@@ -14,7 +14,7 @@ use super::event::InstanceState;
 const REMARK_TIME: Duration = Duration::from_secs(30);
 /// How long a stop that seems to be the owner's is reviewed. The member's uptime may arrive late.
 const REVIEW_TIME: Duration = Duration::from_secs(90);
-/// How long an `Error` lasts before a message tells a person of it.
+/// Up to this age, an `Error` may have ended by itself. After a failed start, Incus 7.5 has needed half a minute.
 const BRIEF_ERROR: Duration = Duration::from_secs(90);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
