@@ -357,7 +357,7 @@ def hands_inside(site):
     apelora(*stop, code=1, APELORA_ENDPOINT=site.server.url)
     site.cluster.script('heal', 'm3')
     eventually(site.cluster.all_online, 90, 'm3 is back')
-    eventually(lambda: site.member('m3')['member']['online'], 30, 'the worker sees it')
+    eventually(lambda: site.member('m3')['member']['condition']['sentence'].startswith('running'), 30, 'listed as running')
     apelora(*stop, APELORA_ENDPOINT=site.server.url)
     equal(web.where(), ['m3'])
     site.power_offs()
