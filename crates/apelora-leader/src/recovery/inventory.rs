@@ -74,6 +74,8 @@ pub(super) struct Entry {
     /// Why the instance does not run any more.
     stop: Option<Stop>,
     start_doubt: Option<StartDoubt>,
+    /// Whether a list has failed since the sighting. After a power cut, all do until the instances are starting.
+    has_missed_a_list: bool,
     /// When it last ran. After its member's absence, a run counts only once it has lasted.
     ran_at: Option<BootTime>,
     /// When the latest answer that showed it running was requested. Unlike `ran_at`, it is never a guess.
@@ -110,6 +112,11 @@ impl Entry {
         })
     }
 
+    /// Whether the latest request did not show the instance's state. It is `None` before the first sighting.
+    fn was_out_of_sight(&self) -> Option<bool> {
+        self.sighting.as_ref().map(|seen| seen.problem.is_some() || self.has_missed_a_list)
+    }
+
     /// Follows the instance from running to stopped and back. `listed` was requested at `requested_at`.
     fn follow_stop(&mut self, cx: &RecoveryContext<'_>, requested_at: BootTime, listed: &ListedInstance) {
         let member = cx.supervisor.member(&listed.member);
@@ -125,8 +132,7 @@ impl Entry {
         if doubt == Some(StartDoubt::WasDown) {
             self.stop = Some(Stop::failed_start(cx.now, ran_at));
         }
-        let was_unseen = doubt == Some(StartDoubt::WasUnseen)
-            || self.sighting.as_ref().is_none_or(|seen| seen.problem.is_some());
+        let was_unseen = doubt == Some(StartDoubt::WasUnseen) || self.was_out_of_sight().unwrap_or(true);
         let has_stopped = self.settings.as_ref().is_some_and(|before| before.is_running);
         let stop = self.stop.or_else(|| has_stopped.then(|| Stop::new(cx.now, ran_at)));
         let stop = stop.or_else(|| (listed.state == InstanceState::Error).then(|| Stop::by_owner(cx.now)));
@@ -139,8 +145,7 @@ impl Entry {
     /// Ends the stop of an instance that is listed as running, and decides whether its start may still fail.
     fn follow_start(&mut self, requested_at: BootTime) {
         // Settings without a sighting come from an earlier leader.
-        let was_unseen =
-            self.sighting.as_ref().map_or_else(|| self.settings.is_some(), |seen| seen.problem.is_some());
+        let was_unseen = self.was_out_of_sight().unwrap_or_else(|| self.settings.is_some());
         let doubt = match self.stop.take() {
             Some(stop) if stop.is_unwanted() => Some(StartDoubt::WasDown),
             stop => (was_unseen || stop.is_some_and(|stop| stop.was_unseen)).then_some(StartDoubt::WasUnseen),
@@ -313,7 +318,12 @@ impl Inventory {
         self.failure = result.as_ref().err().cloned();
         let problem = match result {
             Ok(listing) => self.apply(cx, request, listing),
-            Err(problem) => Some(problem),
+            Err(problem) => {
+                let is_older =
+                    |entry: &&mut Entry| entry.sighting.as_ref().is_some_and(|seen| seen.ticket < ticket);
+                self.entries.values_mut().filter(is_older).for_each(|entry| entry.has_missed_a_list = true);
+                Some(problem)
+            }
         };
         let Some(problem) = problem else {
             if let Some((_, true)) = self.unreadable.take() {
@@ -376,7 +386,11 @@ impl Inventory {
             return;
         }
         let was_awaited = entry.unwanted_stop().is_some();
+        if entry.has_missed_a_list {
+            entry.running_since = None;
+        }
         entry.follow_stop(cx, requested_at, &listed);
+        entry.has_missed_a_list = false;
         entry.follow_run(now, requested_at, &listed.member, listed.state);
         if entry.unwanted_stop().is_some() != was_awaited {
             self.unsaved.insert(listed.member.clone());

@@ -76,6 +76,33 @@ fn a_failed_start_after_a_boot_needs_a_person_even_if_it_is_first_listed_as_runn
 }
 
 #[test]
+fn a_failed_start_needs_a_person_even_if_no_list_could_be_read_during_the_boot() {
+    for (reports_uptimes, cleanup) in [(true, 0), (true, 12_000), (false, 0), (false, 12_000)] {
+        let mut site = Watched::healthy(0);
+        site.night.site.reports_uptimes = reports_uptimes;
+        site.night.site.servers[2].boot_duration = 20_000;
+        let g = site.night.guests.all.iter().position(|guest| guest.location == 2).unwrap();
+        site.night.guests.all[g].fails_on = Some(2);
+        site.fault(Fault::MuteCluster(60_000), 0);
+        site.fault(Fault::Reboot(1_000), 2);
+        site.wait(50);
+        site.night.guests.all[g].cleanup_until = site.night.site.mute_until + cleanup;
+        assert_eq!(site.wait(300), (Level::Down, true), "uptimes: {reports_uptimes}, {cleanup} ms");
+    }
+}
+
+#[test]
+fn an_owners_stop_needs_nobody_even_if_no_list_could_be_read_around_it() {
+    for seconds in [30, 68, 90] {
+        let mut site = Watched::healthy(0);
+        site.fault(Fault::MuteCluster(60_000), 0);
+        site.wait(seconds);
+        site.night.guests.all[0].stop();
+        assert_eq!(site.wait(300), (Level::Protected, false), "stopped after {seconds} s");
+    }
+}
+
+#[test]
 fn an_instance_that_is_down_still_needs_a_person_after_another_start_has_failed() {
     let mut site = Watched::healthy(0);
     site.night.site.servers[2].boot_duration = 20_000;
