@@ -277,6 +277,15 @@ impl Inventory {
         }
     }
 
+    /// Notes that a restart has ended, so a stop within [`START_PROOF_TIME`] is not its owner's.
+    ///
+    /// The lists alone do not show this: the restart's own failed starts look like an owner's stop.
+    pub(super) fn doubt_start(&mut self, id: &InstanceId) {
+        if let Some(entry) = self.entries.get_mut(id).filter(|entry| entry.running_since.is_some()) {
+            entry.start_doubt = Some(StartDoubt::WasDown);
+        }
+    }
+
     /// Makes the next list follow after [`LIST_PAUSE`], whatever the cluster's events say.
     pub(super) const fn expect_changes(&mut self) {
         self.unchanged_since = None;

@@ -35,6 +35,9 @@ impl Recovery {
             .filter(|(_, restart)| !restart.row.step.is_final() && !restart.is_operating());
         for key in unfinished.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             let is_current = self.observe_instance(cx, &key);
+            if self.restarts[&key].row.step == RestartStep::Done {
+                self.inventory.doubt_start(&key.instance);
+            }
             self.begin_delay(&key);
             let missing_group = self.missing_group(&key).cloned();
             let is_lost = self.clearance((cx.now, cx.supervisor), &self.restarts[&key]) == Clearance::Lost;

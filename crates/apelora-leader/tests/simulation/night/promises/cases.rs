@@ -1,6 +1,7 @@
 //! Written nights in which the verdict must keep its promises.
 
 use super::*;
+use crate::night::instances::Guest;
 
 impl Watched {
     /// Creates five healthy servers that have been watched for a minute.
@@ -30,6 +31,15 @@ impl Watched {
             self.play_until(self.night.now + 100, true);
         }
         self.night.guests.all[g].cleanup_until = 0;
+    }
+
+    /// Lets time pass, a millisecond at a time, until guest `g` meets the condition.
+    fn wait_for(&mut self, g: usize, is_met: impl Fn(&Guest) -> bool) {
+        let deadline = self.night.now + 300_000;
+        while !is_met(&self.night.guests.all[g]) {
+            assert!(self.night.now < deadline, "the guest does not get there");
+            self.play_until(self.night.now + 1, true);
+        }
     }
 
     /// Lets time pass. Returns the level, and whether a person is needed.
@@ -154,6 +164,29 @@ fn a_restart_leaves_a_target_that_lists_a_start_as_running_for_seconds_before_it
         for guest in site.night.guests.all.iter().filter(|guest| guest.is_wanted) {
             assert!(guest.runs_at_its_location(), "{} with starts that fail on {target}", guest.id);
         }
+    }
+}
+
+/// The clean-ups of two failed starts can look like one run, if the answer to one of them was lost.
+#[test]
+fn a_restart_that_only_seemed_to_succeed_after_failed_starts_needs_a_person() {
+    for seed in 0..10 {
+        let mut site = Watched::healthy(seed);
+        site.night.site.servers[2].boot_duration = 40_000;
+        let g = site.night.guests.all.iter().position(|guest| guest.location == 2).unwrap();
+        site.fault(Fault::Hang, 2);
+        site.wait_for(g, |guest| guest.location != 2);
+        let guest = &mut site.night.guests.all[g];
+        guest.fails_on = Some(guest.location);
+        // No list sees the first clean-up, so the failed start looks like the owner's stop.
+        site.wait_for(g, |guest| guest.cleanup_until != 0);
+        site.night.guests.all[g].cleanup_until = 0;
+        site.wait_for(g, |guest| guest.cleanup_until != 0);
+        site.night.guests.all[g].cleanup_until = site.night.now + 8_000;
+        site.wait(30);
+        site.fault(Fault::Return, 2);
+        assert_eq!(site.wait(300), (Level::Down, true), "seed {seed}");
+        assert!(!site.night.guests.all[g].runs_at_its_location(), "the restart has gone on, seed {seed}");
     }
 }
 
