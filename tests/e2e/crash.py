@@ -9,7 +9,7 @@ import sys
 import time
 
 from databases import MariaDb, Postgres, Sqlite, disagreements
-from harness import Server, Work, apelora, report
+from harness import Server, Work, apelora, eventually, report
 from load import OwnNode, Worker
 
 WORKERS, NODES_EACH = 4, 3
@@ -45,6 +45,7 @@ def crash(server, database, cycles, pick):
         workers = [Worker(w, [server.port], nodes[w], pick.random()) for w in range(WORKERS)]
         for worker in workers:
             worker.start()
+        wait_for_load(workers)
         time.sleep(pick.uniform(0.1, 0.5))
         early = [w for w in workers if not w.is_alive()]
         server.kill()
@@ -60,6 +61,11 @@ def crash(server, database, cycles, pick):
     assert not problems, 'at the end: ' + '; '.join(problems)
     assert acknowledged > cycles, f'{acknowledged} changes in {cycles} cycles: that is no load'
     print(f'# {acknowledged} acknowledged changes, {open_ends} in the air when the server was killed')
+
+
+def wait_for_load(workers):
+    """A new server's first changes can take longer than the pause before the kill. `end` reports a worker that died."""
+    eventually(lambda: all(w.acknowledged or not w.is_alive() for w in workers), 60, 'each worker has made a change')
 
 
 def checked():
