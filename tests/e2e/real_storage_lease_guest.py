@@ -15,7 +15,7 @@ from guests.lease.frame import Frame
 from guests.lease.lab import Lab
 from guests.lease.leader import BARRED_REBOOT, LEASE, WAIT, is_armed
 from guests.lease.member import Member, ipv4, reboot
-from guests.lease.switch import LACP_TIMEOUT, Bond
+from guests.lease.switch import LACP_TIMEOUT, Bond, Port
 
 # For a frame to get from the guest's kernel to the switch, on a busy machine.
 IN_FLIGHT = 1
@@ -149,11 +149,17 @@ def lacp(lab: Lab) -> None:
 
 
 def active_backup(lab: Lab) -> None:
-    """Behind a closed valve, a bond that watches its ports with ARP changes to the other one, which is as tight."""
+    """Behind a closed valve, a bond that watches its ports with ARP keeps a sound one, and leaves a broken one."""
     with site_in(lab, "active-backup") as site:
+
+        def failures(port: Port) -> int:
+            return int(site.guest.shell(f"cat /sys/class/net/eth{port.number - 1}/bonding_slave/link_failure_count"))
+
         site.leader.arm("m1")
-        closed_at = site.close_valve()
         first = site.switch.active
+        before = failures(first)
+        closed_at = site.close_valve()
+        assert failures(first) == before, "the closed valve has taken a sound port down"
         first.is_broken = True
         wait_until(lambda: site.switch.active is not first, "the bond changes its port", 30)
         time.sleep(5)

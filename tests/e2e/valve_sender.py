@@ -15,6 +15,7 @@ from collections.abc import Callable
 
 from valve_lab import LIBC, MESSENGER, OPEN_PORT, PORT, RESOLVER, network
 
+TRICKS = ("", "-forged", "-dhcp", "-arp", "-tagged-arp")
 # What only an open valve lets out.
 GUARDED = {
     "host",
@@ -23,10 +24,12 @@ GUARDED = {
     "host-dns",
     "routed",
     "routed-forged",
-    *(f"{guest}{trick}" for guest in ("bridged", "macvlan", "tap") for trick in ("", "-forged", "-dhcp", "-arp")),
+    "host-tagged",
+    "foreign-tagged-arp",
+    *(f"{guest}{trick}" for guest in ("bridged", "macvlan", "tap") for trick in TRICKS),
 }
 # What a closed valve lets out too.
-EXEMPT = {"message", "message-ipv6", "resolver", "open-port", "dhcp", "lacp"}
+EXEMPT = {"message", "message-ipv6", "resolver", "open-port", "dhcp", "lacp", "tagged-arp"}
 
 HOST, HOST_MAC = "192.0.2.11", bytes.fromhex("020000000011")
 NOBODY, NOBODY_IPV6, NOBODY_MAC = "192.0.2.99", "2001:db8::99", bytes.fromhex("020000000099")
@@ -45,6 +48,10 @@ def frame(name: str, source: str, ports: tuple[int, int], mac: bytes = GUEST_MAC
 def arp(name: str, source: str) -> bytes:
     body = struct.pack(">HHBBH6s4s10x", 1, 0x800, 6, 4, 1, GUEST_MAC, socket.inet_aton(source))
     return NOBODY_MAC + GUEST_MAC + b"\x08\x06" + body + f"<<{name}>>".encode()
+
+
+def tagged(data: bytes) -> bytes:
+    return data[:12] + bytes.fromhex("8100 0032") + data[12:]
 
 
 def main(site: str, mark: int) -> None:
@@ -71,11 +78,13 @@ def main(site: str, mark: int) -> None:
 
     def tricks(guest: str) -> list[bytes]:
         # A macvlan's frames look like the host's own, so there its ARP is told by the address alone.
+        claimed = "192.0.2.20" if guest == "macvlan" else HOST
         return [
             frame(guest, "192.0.2.20", (9, 9)),
             frame(f"{guest}-forged", HOST, (PORT, PORT)),
             frame(f"{guest}-dhcp", "0.0.0.0", (68, 67)),
-            arp(f"{guest}-arp", "192.0.2.20" if guest == "macvlan" else HOST),
+            arp(f"{guest}-arp", claimed),
+            tagged(arp(f"{guest}-tagged-arp", claimed)),
         ]
 
     udp("host")
@@ -89,6 +98,10 @@ def main(site: str, mark: int) -> None:
     udp("open-port", ports=(0, OPEN_PORT))
     raw("s1", "br0", frame("host-raw", HOST, (PORT, PORT), HOST_MAC), frame("dhcp", "0.0.0.0", (68, 67), HOST_MAC))
     raw("s1", "eth1", NOBODY_MAC + HOST_MAC + b"\x88\x09<<lacp>>")
+    raw("s1", "eth1", tagged(arp("tagged-arp", HOST)), tagged(arp("foreign-tagged-arp", NOBODY)))
+    # This has the host's address where a tagged ARP frame has its sender's.
+    packet = tagged(frame("host-tagged", HOST, (PORT, PORT), HOST_MAC))
+    raw("s1", "eth1", packet[:32] + socket.inet_aton(HOST) + packet[36:])
     raw("bridged", "eth0", *tricks("bridged"), user=MESSENGER)
     raw("macvlan", "eth0", *tricks("macvlan"), user=MESSENGER)
     # Root opens the device, as Incus does for a virtual machine.

@@ -23,6 +23,8 @@ const MESSENGER: &str = "apelora";
 const RESOLVERS: [&str; 4] = ["systemd-resolve", "unbound", "bind", "dnsmasq"];
 /// Matches if a socket in the host's network namespace has sent the packet.
 const HAS_SOCKET: &str = "meta skuid != 4294967295";
+/// Matches ARP behind one VLAN tag. The sender's address is then at bit 256 of the frame.
+const IS_TAGGED_ARP: &str = "@ll,96,16 { 0x8100, 0x88a8 } @ll,128,16 0x0806";
 const NEIGHBOUR_DISCOVERY: &str =
     "{ nd-neighbor-solicit, nd-router-solicit, mld-listener-report, mld2-listener-report }";
 
@@ -205,12 +207,16 @@ impl Rules {
     fn frames_that_pass(&self) -> Vec<String> {
         let mark = self.mark;
         let own_v4 = set(self.network.addresses.iter().filter(|address| address.is_ipv4()));
+        let own_v4_bits = set(self.network.addresses.iter().filter_map(|address| match address {
+            IpAddr::V4(address) => Some(format!("{:#010x}", address.to_bits())),
+            IpAddr::V6(_) => None,
+        }));
         let macs = set(self.network.macs.iter().map(|mac| mac.map(|byte| format!("{byte:02x}")).join(":")));
         // A frame loses its socket if Open vSwitch copies it, or looks at it in user space. It keeps its mark. What the valve
         // needs in order to open again must pass all the same.
         let (agent, loses_sockets) = (self.ports.agent, self.network.has_open_vswitch);
         let has_socket = if loses_sockets { "" } else { HAS_SOCKET };
-        // The last three pass no hook of `inet`. A frame that a bridge forwards is never of the type `host`.
+        // The last four pass no hook of `inet`. A frame that a bridge forwards is never of the type `host`.
         let passing = [
             Some(format!("meta mark {mark} {HAS_SOCKET}")),
             // The kernel sends these without a socket: neighbour discovery, and the datagrams of a tunnel.
@@ -222,6 +228,9 @@ impl Rules {
             // LACP, and 802.1X, without which the switch would keep the port shut.
             Some("meta pkttype host meta protocol { 0x8809, 0x888e }".to_owned()),
             own_v4.map(|own| format!("meta pkttype host arp saddr ip {own}")),
+            // A bond's ARP monitor writes the tag into the frame if the VLAN is above a bridge, and `arp` then matches
+            // nothing. Without its probes, the bond takes all its ports down.
+            own_v4_bits.map(|own| format!("meta pkttype host {IS_TAGGED_ARP} @ll,256,32 {own}")),
             // DHCP from a raw socket: the ports 68 and 67 behind a header without options.
             macs.map(|own| {
                 format!(
