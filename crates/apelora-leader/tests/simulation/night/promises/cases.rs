@@ -167,6 +167,35 @@ fn a_restart_leaves_a_target_that_lists_a_start_as_running_for_seconds_before_it
     }
 }
 
+/// Once a restart is settled, later ones no longer check its old server for a copy.
+#[test]
+fn a_restart_that_gave_up_is_settled_by_a_run_and_not_by_a_failed_start() {
+    let mut site = Watched::healthy(0);
+    let g = site.night.guests.all.iter().position(|guest| guest.location == 2).unwrap();
+    let id = site.night.guests.all[g].id.clone();
+    let is_unresolved = |site: &Watched| {
+        site.night.tables.restarts.iter().any(|(key, (row, ..))| key.instance == id && row.is_unresolved())
+    };
+    site.fault(Fault::Hang, 2);
+    site.wait_for(g, |guest| guest.location != 2);
+    // Somebody moves it on before it is started, so the restart leaves it to them.
+    let guest = &mut site.night.guests.all[g];
+    guest.relocate(if guest.location == 3 { 4 } else { 3 }, &site.night.site);
+    guest.fails_on = Some(guest.location);
+    site.wait(60);
+    assert!(is_unresolved(&site));
+
+    site.list_a_failed_start_as_running(g);
+    site.wait(60);
+    assert!(is_unresolved(&site));
+
+    site.night.guests.all[g].fails_on = None;
+    site.night.guests.has_locks = false;
+    site.night.guests.start(g, site.night.now);
+    site.wait(60);
+    assert!(!is_unresolved(&site));
+}
+
 /// The clean-ups of two failed starts can look like one run, if the answer to one of them was lost.
 #[test]
 fn a_restart_that_only_seemed_to_succeed_after_failed_starts_needs_a_person() {
