@@ -201,12 +201,6 @@ fn nights_of_the_suite_with_lies() {
 }
 
 #[test]
-fn a_permitted_bar_is_not_sent_once_the_majority_has_gone() {
-    // In this night, a third member of five goes Offline between the permit and the next round.
-    crate::night::run(|seed| night(honest, seed, false), 55_681..55_682).check_rules(&[]);
-}
-
-#[test]
 fn the_same_seed_gives_the_same_night() {
     for seed in 0..5 {
         assert_eq!(

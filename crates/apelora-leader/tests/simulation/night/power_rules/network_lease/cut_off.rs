@@ -4,14 +4,16 @@ use apelora_api::Level;
 use apelora_fencing::cluster_view::{Healing, NewConnection};
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::network_lease::{Unarmed, ValveGap};
+use apelora_fencing::stored_rows::RecordStatus;
 use apelora_fencing::{ProofKind, ReasonCode};
 
 use super::{
-    BARRED_AND_RESTARTED_IN, END, Fault, Incident, LeaseFault, RESTARTED_IN, VICTIM, median, no_bmc, play,
-    play_armed, times_to_restart,
+    BARRED_AND_RESTARTED_IN, END, Fault, Incident, LeaseFault, RESTARTED_IN, VICTIM, has_record, median,
+    no_bmc, play, play_armed, times_to_restart,
 };
 use crate::night::NEVER;
-use crate::night::server::Partition;
+use crate::night::server::{Daemon, Partition};
+use crate::night::timing::Delays;
 
 const DARK: Fault = Fault::PowerLoss { with_bmc: true };
 
@@ -143,6 +145,28 @@ fn without_a_majority_of_agents_nothing_is_barred_until_one_is_back() {
         }
         it.during(29, |it| it.0.store.records.is_empty() || it.bars() == 1);
         it.within(RESTARTED_IN, Incident::acts_elsewhere);
+    });
+}
+
+#[test]
+fn a_permitted_bar_is_not_sent_once_the_majority_has_gone() {
+    let go_offline = |it: &mut Incident, n: usize| {
+        it.fault_of(n, Fault::Daemon(Daemon::Away, END));
+        it.0.site.servers[n].heartbeat = it.0.now - it.0.site.offline_after - 1;
+    };
+    play_armed(no_bmc, |it| {
+        it.0.delays = Delays::LAB;
+        it.fault(DARK);
+        it.step_until(RESTARTED_IN, |it| it.condition().state == MemberState::Silent);
+        // This member's grace period ends 5 s after the victim's, so a pass is brought forward by 2 s.
+        go_offline(it, 3);
+        it.step_until(35, |it| has_record(it, RecordStatus::Intent));
+        // That pass comes while the permit is being stored. It decides nothing, so it withdraws no permit.
+        it.0.delays.database = 4_000..4_001;
+        it.wait(1);
+        it.0.delays = Delays::LAB;
+        go_offline(it, 4);
+        it.during(60, |it| it.bars() == 0);
     });
 }
 

@@ -4,15 +4,12 @@ use apelora_fencing::ProofKind;
 use apelora_fencing::stored_rows::RecordStatus;
 
 use super::{
-    BARRED_AND_RESTARTED_IN, END, Fault, Incident, LeaseFault, RESTARTED_IN, VICTIM, no_bmc, play_armed,
+    BARRED_AND_RESTARTED_IN, END, Fault, Incident, LeaseFault, RESTARTED_IN, VICTIM, has_record, no_bmc,
+    play_armed,
 };
 use crate::night::server::{BmcBehaviour, Partition};
 
 type Step = fn(&Incident) -> bool;
-
-fn has_record(it: &Incident, status: RecordStatus) -> bool {
-    it.0.store.records.iter().any(|record| record.status == status)
-}
 
 const RECOVERY: [Step; 4] = [
     |it| it.0.lease_rules.bars.first().is_some_and(|bar| it.0.now > bar.at + 3_000),

@@ -10,6 +10,7 @@ mod second_witness;
 use std::cell::RefCell;
 
 use apelora_fencing::network_lease::{NetworkLeaseStatus, Unarmed};
+use apelora_fencing::stored_rows::RecordStatus;
 use apelora_fencing::{OpenEnum, ProofKind, ReasonCode};
 
 use super::{END, Fault, Incident, Site, VICTIM, ms, play};
@@ -24,6 +25,10 @@ const BARRED_AND_RESTARTED_IN: u64 = 150;
 
 fn no_bmc(site: &mut Site) {
     site.without_bmc = (0..site.servers.len()).collect();
+}
+
+fn has_record(it: &Incident, status: RecordStatus) -> bool {
+    it.0.store.records.iter().any(|record| record.status == status)
 }
 
 /// Like [`play`], but every server is armed when the story begins.
