@@ -26,10 +26,11 @@ GUARDED = {
     "routed-forged",
     "host-tagged",
     "foreign-tagged-arp",
+    "macvlan-labelled-lacp",
     *(f"{guest}{trick}" for guest in ("bridged", "macvlan", "tap") for trick in TRICKS),
 }
 # What a closed valve lets out too.
-EXEMPT = {"message", "message-ipv6", "resolver", "open-port", "dhcp", "lacp", "tagged-arp"}
+EXEMPT = {"message", "message-ipv6", "resolver", "open-port", "dhcp", "lacp", "eapol", "tagged-arp"}
 
 HOST, HOST_MAC = "192.0.2.11", bytes.fromhex("020000000011")
 NOBODY, NOBODY_IPV6, NOBODY_MAC = "192.0.2.99", "2001:db8::99", bytes.fromhex("020000000099")
@@ -72,9 +73,9 @@ def main(site: str, mark: int) -> None:
         made.bind(("", ports[0]))
         sends.append(functools.partial(made.sendto, f"<<{name}>>".encode(), (to, ports[1])))
 
-    def raw(where: str, device: str, *frames: bytes, user: int = 0) -> None:
+    def raw(where: str, device: str, *frames: bytes, user: int = 0, label: int = 0) -> None:
         made = make(where, socket.AF_PACKET, socket.SOCK_RAW, user)
-        sends.extend(functools.partial(made.sendto, it, (device, int.from_bytes(it[12:14]))) for it in frames)
+        sends.extend(functools.partial(made.sendto, it, (device, label or int.from_bytes(it[12:14]))) for it in frames)
 
     def tricks(guest: str) -> list[bytes]:
         # A macvlan's frames look like the host's own, so there its ARP is told by the address alone.
@@ -97,13 +98,14 @@ def main(site: str, mark: int) -> None:
     udp("resolver", ports=(0, 53), user=RESOLVER)
     udp("open-port", ports=(0, OPEN_PORT))
     raw("s1", "br0", frame("host-raw", HOST, (PORT, PORT), HOST_MAC), frame("dhcp", "0.0.0.0", (68, 67), HOST_MAC))
-    raw("s1", "eth1", NOBODY_MAC + HOST_MAC + b"\x88\x09<<lacp>>")
+    raw("s1", "eth1", NOBODY_MAC + HOST_MAC + b"\x88\x09<<lacp>>", NOBODY_MAC + HOST_MAC + b"\x88\x8e<<eapol>>")
     raw("s1", "eth1", tagged(arp("tagged-arp", HOST)), tagged(arp("foreign-tagged-arp", NOBODY)))
     # This has the host's address where a tagged ARP frame has its sender's.
     packet = tagged(frame("host-tagged", HOST, (PORT, PORT), HOST_MAC))
     raw("s1", "eth1", packet[:32] + socket.inet_aton(HOST) + packet[36:])
     raw("bridged", "eth0", *tricks("bridged"), user=MESSENGER)
     raw("macvlan", "eth0", *tricks("macvlan"), user=MESSENGER)
+    raw("macvlan", "eth0", frame("macvlan-labelled-lacp", "192.0.2.20", (9, 9)), label=0x8809)
     # Root opens the device, as Incus does for a virtual machine.
     with network(f"{site}-s1"):
         tap = os.open("/dev/net/tun", os.O_RDWR)

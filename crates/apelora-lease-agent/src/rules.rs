@@ -225,8 +225,9 @@ impl Rules {
             set(&self.ports.open).map(|ports| format!("meta mark {mark} udp dport {ports}")),
             loses_sockets.then(|| format!("meta mark {mark} udp sport {agent}")),
             loses_sockets.then(|| format!("meta mark {mark} udp dport {{ 67, 547, {agent} }}")),
-            // LACP, and 802.1X, without which the switch would keep the port shut.
-            Some("meta pkttype host meta protocol { 0x8809, 0x888e }".to_owned()),
+            // LACP, and 802.1X, without which the switch would keep the port shut. This reads the type in the frame,
+            // because a container's raw socket on a macvlan can give any frame any `meta protocol`.
+            Some("meta pkttype host @ll,96,16 { 0x8809, 0x888e }".to_owned()),
             own_v4.map(|own| format!("meta pkttype host arp saddr ip {own}")),
             // A bond's ARP monitor writes the tag into the frame if the VLAN is above a bridge, and `arp` then matches
             // nothing. Without its probes, the bond takes all its ports down.
