@@ -166,6 +166,7 @@ fn a_permitted_bar_is_not_sent_once_the_majority_has_gone() {
         it.wait(1);
         it.0.delays = Delays::LAB;
         go_offline(it, 4);
+        it.step_until(4, |it| has_record(it, RecordStatus::Sent));
         it.during(60, |it| it.bars() == 0);
     });
 }
