@@ -69,7 +69,10 @@ class Job:
 
 def tokens(screen: str) -> dict[str, str]:
     """The token for each host in the output of `setup` or `config share`."""
-    return dict(re.findall(f"^ *on (\\S+): apelora setup --join ({TOKEN}) *$", screen, re.M))
+    found = dict(re.findall(f"^ *on (\\S+): apelora setup --join ({TOKEN}) *$", screen, re.M))
+    # Both commands succeed also if they get no token, and give the cause after the verdict.
+    assert found, "no token is shown:\n" + "".join(screen.splitlines(keepends=True)[-8:])
+    return found
 
 
 def host_list(host: Host) -> dict[str, Any]:
