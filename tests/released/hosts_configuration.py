@@ -19,7 +19,10 @@ SERVICE = 64901
 
 def was_heard(done: Done) -> bool:
     """On a busy machine, an agent can miss a command's time limit. Such a command is safe to repeat."""
-    return "no worker's host can do it, and nothing was changed" not in done.stderr
+    return "no worker's host can do it, and nothing was changed" not in done.stderr or (
+        # An undo to an unknown version fails with the same prefix, but that refusal is permanent.
+        "it has not kept version" in done.stderr
+    )
 
 
 def succeeds(done: Done) -> bool:
@@ -78,6 +81,11 @@ class Host:
         """Waits until all hosts have the latest version, and returns their list."""
         return self.ask("host list --format json", "program", until=all_are_current)
 
+    def read(self, name: str) -> Question:
+        """Returns a JSON file of /etc/apelora as an answer. The status is 1 if the file is missing."""
+        title, path = f"the file {name} on {self.name}", self.folder / "etc/apelora" / name
+        return answer(title, 0, path.read_text()) if path.exists() else answer(title, 1, "")
+
 
 def shared_configuration(work: Path, stored: dict[str, Any]) -> Iterator[Question]:
     """s1 has a worker's role and s2 a member's. Their agents must still know each other, and take a change."""
@@ -106,3 +114,25 @@ def shared_configuration(work: Path, stored: dict[str, Any]) -> Iterator[Questio
     yield s1.ask("host promote s2 --yes")
     yield s1.ask("host remove s2 --yes")
     yield s1.settled()
+
+
+def undo_rename_and_leave(work: Path, stored: dict[str, Any]) -> Iterator[Question]:
+    """Reverts to versions that the release kept, then renames s2 and removes s1."""
+    s1, s2 = (Host(work, name, files) for name, files in stored.items())
+    yield s1.ask("db upgrade")
+    s1.start("agent")
+    s2.start("agent")
+    yield s1.settled()
+    yield s1.read("installation.json")
+    # The recording ends with an undo, so the first command must change nothing. Version 99 does not exist.
+    for command in ["config undo --yes", *(f"config undo --yes --to {version}" for version in (6, 2, 99))]:
+        yield s1.ask(command)
+        yield s1.settled()
+        yield s1.ask("config show --format json")
+        yield s1.read("bmc-passwords.json")
+        yield s2.ask("user list --format json")
+    yield s1.ask("host rename s2 db2 --yes")
+    yield s1.settled()
+    yield s1.ask("host leave --format json")
+    yield s1.ask("host leave --yes --format json", "receipt")
+    yield s1.ask("config show --format json")

@@ -58,8 +58,9 @@ def network_lease(work: Path, stored: dict[str, Any], binary: Path) -> Iterator[
             "etc/apelora/network-lease.json": json.dumps(roster).encode(),
             "var/lib/apelora-lease/state": base64.b64decode(recorded["slot"]).ljust(SLOT_BYTES, b"\n") * 2,
         }
+        files |= {f"var/lib/apelora-lease/{file}": text.encode() for file, text in recorded.get("files", {}).items()}
         for path, content in files.items():
-            (root / path).parent.mkdir(parents=True)
+            (root / path).parent.mkdir(parents=True, exist_ok=True)
             (root / path).write_bytes(content)
         # Both only read. `released` exits with 1 for an armed member, but also for a state that cannot be read.
         for verb in ("released", "show"):

@@ -2,12 +2,27 @@
 
 import json
 import re
+import time
 
-from rig import Rig, request
+from rig import OUTAGE_DUMP, PATIENCE, Rig, request
+
+
+def simulate_backup(rig: Rig) -> None:
+    """Creates the marker of a successful backup, and waits until the server exports its age."""
+    marker = rig.folder / "var/lib/apelora-backup/succeeded"
+    marker.parent.mkdir(parents=True)
+    marker.touch()
+    end = time.monotonic() + PATIENCE
+    while time.monotonic() < end and not re.search(
+        "^apelora_backup_age", request(rig.port, "GET", "/metrics")[1], re.M
+    ):
+        time.sleep(0.2)
 
 
 def names(rig: Rig) -> set[str]:
     """Everything that the binary offers by name, one line for each."""
+    if (rig.release / OUTAGE_DUMP).exists():
+        simulate_backup(rig)
     found: set[str] = set()
     waiting: list[list[str]] = [[]]
     while waiting:

@@ -5,7 +5,7 @@ import re
 from collections.abc import Callable
 from typing import Any
 
-from rig import Question, Rig, request
+from rig import OUTAGE_DUMP, Question, Rig, request
 
 # These change while an incident lasts.
 GROWING = ["away_secs", "longest_downtime_secs", "downtime_secs", "not_watched_since", "notes"]
@@ -128,6 +128,14 @@ def questions(rig: Rig) -> list[Question]:
         # With the network lease, the command `disable` waits for agents that do not run here.
         writes = [w for w in writes if w.get("command", [""])[0] != "disable"]
         writes += moves_and_change_checks() + backups_and_restores()
+    if (rig.release / OUTAGE_DUMP).exists():
+        asked += reads_about_outages() + csv_exports()
+        writes += ambiguous_moves()
+        writes += [json_command("db restore backup.db --database-url sqlite://second.db", loose=["bytes", "kept"])]
+        # `not_watched_secs` covers the last 30 days, so only the copy `recent` has a stable value.
+        for question in asked + writes:
+            if "incident" in str(question) and question.get("database") != "recent":
+                question["loose"] = [*question.get("loose", []), "not_watched_secs"]
     return asked + [{**w, "after_write": True} for w in writes]
 
 
@@ -268,4 +276,44 @@ def backups_and_restores() -> list[Question]:
     return [
         *(json_command(f"db {text}", loose=["bytes", "kept"]) for text in commands),
         *(typed(f"GET {path}", database="restored", loose=[*GROWING, "seq"]) for path in reads),
+    ]
+
+
+def reads_about_outages() -> list[Question]:
+    """The reads about an outage of the whole cluster, both after it and during it."""
+    during = {"database": "outage", "loose": [*GROWING, "title", "details"]}
+    paths = ["status", "members", "incidents?open=true", "capacity"]
+    latest = {"database": "recent", "slack": 10, "loose": [*GROWING, "incidents", "next"]}
+    return [
+        json_command("incident show @cluster", loose=["notes"]),
+        {"command": ["incident", "show", "@cluster", "--format", "markdown"]},
+        *(json_command(f"incident list --member {member}", loose=GROWING) for member in ("@cluster", "S3")),
+        {"request": "GET /apelora/v1/incidents?limit=1", **latest},
+        {"request": "GET /ui/docs/search?text=restore"},
+        *({"request": f"GET /apelora/v1/{path}", **during} for path in paths),
+        *(json_command(text, **during) for text in ("status", "incident show @cluster", "fence explain s1")),
+    ]
+
+
+def csv_exports() -> list[Question]:
+    """The rows of the CSV exports, and the order of their columns."""
+    availability, audit = "GET /apelora/v1/availability?format=", "GET /apelora/v1/audit?"
+    recent = {"database": "recent", "slack": 10}
+    return [
+        *({"request": f"{audit}action=cluster.outage.{event}&format=csv"} for event in ("began", "ended")),
+        {"request": f"{audit}format=csv&limit=1", "columns": 15},
+        *({"request": availability + tail, **recent} for tail in ("csv", "csv&days=90", "csv&days=7", "xlsx")),
+        {"request": f"{availability}csv", "columns": 11, "user": "rita"},
+        {"request": f"{availability}csv&days=30", "user": "nobody"},
+        {"command": ["availability", "--days", "365", "--format", "csv"], **recent},
+        {"command": ["availability", "--format", "csv"], "columns": 11},
+    ]
+
+
+def ambiguous_moves() -> list[Question]:
+    """Moves of a window that must be refused, because the new time is ambiguous."""
+    move = ["node", "maintenance", "move", "--ref"]
+    return [
+        {"command": [*move, "CHG-3", "--until", "+2h"], "user": "otto"},
+        {"command": [*move, "CHG-9", "--from", "Sun 22:00"], "user": "otto"},
     ]

@@ -23,6 +23,8 @@ from receiver import Receiver
 Question = dict[str, Any]
 # The seconds after which a step counts as hung.
 PATIENCE = 180
+# Releases since 0.3.0 have this second dump.
+OUTAGE_DUMP = "during-outage.sql.gz"
 UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 # Planned windows lie in 2099, and their times are compared.
 TIME = re.compile(r"(?!2099)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?\+00:00")
@@ -74,6 +76,8 @@ class Rig:
         self.others: dict[str, int] = {}
         # The ports that the recorded data names.
         self.recorded_ports: set[int] = set()
+        # The monotonic time of the last `refresh`, by database name.
+        self.refreshed: dict[str, float] = {}
 
     def run(self, *args: str, input: str = "", **more: str) -> subprocess.CompletedProcess[str]:
         env = self.env | more
@@ -131,16 +135,16 @@ class Rig:
         self.closed[port] = bound
         return port
 
-    def refresh(self) -> None:
+    def refresh(self, database: str = "released") -> None:
         """Moves the leader's last report to the present, so that it counts as current."""
-        db = sqlite3.connect(self.folder / "released.db", timeout=PATIENCE)
+        db = sqlite3.connect(self.folder / f"{database}.db", timeout=PATIENCE)
         shift = int(time.time() * 1e6) - db.execute("SELECT at FROM apelora_leader_status").fetchone()[0]
         for (table,) in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'").fetchall():
             for column in RECENT.get(table, []):
                 db.execute(f"UPDATE {table} SET {column} = {column} + ?", [shift])
         db.commit()
         db.close()
-        self.refreshed = time.monotonic()
+        self.refreshed[database] = time.monotonic()
 
     def load(self, release: Path) -> None:
         """Loads a release's database and files, with addresses that lead only to this process."""
@@ -195,23 +199,41 @@ class Rig:
             DELETE FROM apelora_target;
             UPDATE apelora_leader_status SET outages = moved(outages), at = at + {shift * 10**6};
             UPDATE apelora_audit SET evidence = moved(evidence), at = datetime(at, '{shift} seconds') || '.000000'
-            WHERE action IN ('cluster.incident.ended', 'cluster.downtime.ended', 'cluster.watch.resumed');
+            WHERE action IN (
+                'cluster.incident.ended', 'cluster.downtime.ended', 'cluster.watch.resumed', 'cluster.outage.ended'
+            );
         """)
         db.close()
         self.upgrade("recent")
+
+    def load_outage(self) -> None:
+        """Loads the dump that was taken while the whole cluster was unreachable, without its notification targets."""
+        db = sqlite3.connect(self.folder / "outage.db")
+        with gzip.open(self.release / OUTAGE_DUMP, "rt", encoding="utf-8") as dump:
+            db.executescript(dump.read())
+        db.executescript("""
+            DELETE FROM apelora_outbox;
+            DELETE FROM apelora_target;
+            UPDATE apelora_leader_lease SET expires_at = expires_at + 60000000;
+        """)
+        db.close()
+        self.refresh("outage")
+        self.upgrade("outage")
 
     def slack(self, question: Question) -> float:
         """By how much the seconds in the answer just given may differ. An open outage grows while the check runs."""
         return question["slack"] + time.time() - self.moved_to if "slack" in question else 0
 
     def port_for(self, question: Question) -> int:
-        """A `database` has a server of its own: `recent`, or one that an earlier question has restored."""
+        """A `database` has a server of its own: `recent`, `outage`, or one that an earlier question has restored."""
         name = question.get("database")
         if not name:
             return self.accounts_port if "user" in question else self.port
         if name not in self.others:
             if name == "recent":
                 self.load_recent()
+            elif name == "outage":
+                self.load_outage()
             self.others[name] = self.start(["server"], "APELORA_LISTEN", APELORA_DATABASE_URL=f"sqlite://{name}.db")
         return self.others[name]
 
@@ -233,9 +255,14 @@ class Rig:
         return done.returncode, done.stdout
 
     def answer(self, question: Question) -> dict[str, Any]:
-        """Asks one question. After a write, new ids and times are masked. The keys in `loose` are left out."""
-        if time.monotonic() - self.refreshed > 5:
-            self.refresh()
+        """Asks one question. After a write, new ids and times are masked. The keys in `loose` are left out.
+
+        With `columns`, the answer is that many leading names of the CSV header.
+        """
+        self.port_for(question)
+        for database, refreshed in self.refreshed.items():
+            if time.monotonic() - refreshed > 5:
+                self.refresh(database)
         status, text = self.ask(question)
         text = re.sub(r"127\.0\.0\.1:(\d+)", lambda found: "BMC" if int(found[1]) in self.closed else found[0], text)
         text = text.replace(f"127.0.0.1:{self.port_for(question)}", self.url[7:])
@@ -243,6 +270,9 @@ class Rig:
         text = text.replace(self.url, "http://SERVER").replace(self.url[7:], "SERVER")
         if question.get("after_write"):
             text = TIME.sub("TIME", UUID.sub("UUID", text))
+        if "columns" in question:
+            header = next(csv.reader(io.StringIO(text)), None)
+            return {"status": status, "json": header and header[: question["columns"]]}
         try:
             return {"status": status, "json": parse(text, question.get("loose", []))}
         except ValueError:
@@ -250,11 +280,16 @@ class Rig:
                 return {"status": status, "json": [keyed(json.loads(line)) for line in text.splitlines()]}
             except ValueError:
                 # CSV may get new columns. Other text is for people.
-                return {"status": status, "json": rows(text) if "csv" in str(question) else None}
+                return {"status": status, "json": rows(text, "slack" in question) if "csv" in str(question) else None}
 
 
-def rows(text: str) -> list[dict[str, str]]:
-    return list(csv.DictReader(io.StringIO(text)))
+def rows(text: str, parse_seconds: bool) -> list[dict[str, Any]]:
+    """Parses CSV. With `parse_seconds`, durations become numbers, so that they can be compared with a tolerance."""
+    table: list[dict[str, Any]] = list(csv.DictReader(io.StringIO(text)))
+    if parse_seconds:
+        for row in table:
+            row.update({key: int(cell) for key, cell in row.items() if key.endswith("_secs") and cell.isdigit()})
+    return table
 
 
 def request(
