@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_http::{BoxIo, ClientIdentity, mutual};
-use apelora_sharing::{Host, HostKey, HostReport};
+use apelora_sharing::{Edits, Host, HostKey, HostReport};
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -109,11 +109,14 @@ async fn exchange<T: DeserializeOwned>(
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("nothing came within {} s", limit.as_secs()),
     };
+    let unanswered = Refusal::NotHere(format!("the agent has not answered: {cause}"));
     Err(match request {
+        // An empty change is safe to repeat.
+        Request::Change { change: Change::Edits(edits), .. } if edits.is_empty() => unanswered,
         Request::Change { is_trial: false, .. } => Refusal::Final(format!(
             "the agent has not answered ({cause}). The change counts on all hosts or on none: look, and repeat it if needed"
         )),
-        _ => Refusal::NotHere(format!("the agent has not answered: {cause}")),
+        _ => unanswered,
     })
 }
 
@@ -133,6 +136,17 @@ impl<'a> Agents<'a> {
         let joined = State(files).required()?;
         let own = joined.host().map(|host| (joined.name.clone(), host));
         Agents::new(files, &joined)?.ask_all::<HostReport>(own, Request::Refresh).map(drop)
+    }
+
+    /// Has this host's agent record its version in the database now, instead of at its next poll.
+    ///
+    /// [`Refusal::NotHere`] means that the agent or the database is unavailable. The agent then keeps trying.
+    pub fn record_version(&self) -> Result<(), Refusal> {
+        let own = self.joined.host().ok_or_else(|| Refusal::Final("this host was removed".to_owned()))?;
+        let (base, change) = (self.joined.version.number, Change::Edits(Edits::new()));
+        let request = Request::Change { base, change, is_trial: false };
+        let runtime = single_thread_runtime().map_err(CommandError::from)?;
+        runtime.block_on(self.link.ask::<Changed>((own.address, own.key), &request, LONG)).map(drop)
     }
 
     pub fn ask_all<T: DeserializeOwned + Send + 'static>(

@@ -3,10 +3,13 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use apelora_http::ClientIdentity;
 use apelora_sharing::agreement::keep;
-use apelora_sharing::{Database, Edits, Host, Invitation, Items, Key, Role, Token, Version, edits_between};
+use apelora_sharing::{
+    Database, Edits, Host, Invitation, Items, Key, Role, TOKEN_LIFETIME, Token, Version, Wish, edits_between,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +20,7 @@ use crate::file_update::Staged;
 use crate::local::files::{Files, Readers, at, optional};
 use crate::local::settings::{Settings, is_sqlite};
 use crate::local::snapshot::{Snapshot, is_local_mariadb};
+use crate::system;
 
 const IDENTITY: &str = "identity.pem";
 const CONFIGURATION: &str = "configuration.json";
@@ -28,6 +32,9 @@ const LEFT: &str = "left.json";
 const RESTORED: &str = "restored.json";
 const UNDO: &str = "undo.json";
 const UNFINISHED_ROLE: &str = "unfinished-role.json";
+const TOKENS_PENDING: &str = "tokens-pending.json";
+/// How long a token is remembered after its end, so that its error can say why it does not work.
+const REMEMBERED: Duration = Duration::from_secs(7 * 86_400);
 
 /// This host's name, and the version that its files have.
 #[derive(Clone, Serialize, Deserialize)]
@@ -191,7 +198,7 @@ impl State<'_> {
     /// Also deletes this host's key. Otherwise a host of the old installation would believe what this one later says.
     pub fn leave(&self) -> Result<(), CommandError> {
         self.write(LEFT, &())?;
-        [IDENTITY, INVITATIONS, USED_TOKEN, UNDO, RESTORED]
+        [IDENTITY, INVITATIONS, TOKENS_PENDING, USED_TOKEN, UNDO, RESTORED]
             .into_iter()
             .try_for_each(|name| self.remove(name))?;
         self.drop_proposals(u64::MAX);
@@ -259,8 +266,35 @@ impl State<'_> {
         Ok(read(&self.path(INVITATIONS))?.unwrap_or_default())
     }
 
-    pub(crate) fn set_invitations(&self, invitations: &[Invitation]) -> Result<(), CommandError> {
-        self.write(INVITATIONS, &invitations)
+    /// Issues a token with which the host `name` can join through this host's agent. `by` is the requesting host.
+    ///
+    /// It only writes a local file. The agent checks the database when the token is used.
+    pub fn issue_token(
+        &self,
+        joined: &Joined,
+        by: &str,
+        name: String,
+        wish: Wish,
+    ) -> Result<Token, CommandError> {
+        let own = joined.host().ok_or_else(|| CommandError::escaped("this host was removed"))?;
+        let (secret, now) = (system::random()?, system::unix_time());
+        // Both the agent and `apelora setup` update the file.
+        let _lock = self.lock()?;
+        let mut invitations = self.invitations()?;
+        invitations.retain(|old| old.issued_at + TOKEN_LIFETIME + REMEMBERED > now);
+        let (digest, by) = (Invitation::digest_of(&secret), by.to_owned());
+        invitations.push(Invitation { digest, name, wish, by, base: joined.version.number, issued_at: now });
+        self.write(INVITATIONS, &invitations)?;
+        Ok(Token { address: own.address, issuer: own.key, secret })
+    }
+
+    /// Whether `apelora setup` has created the first version here, but has not yet printed the join tokens.
+    pub fn are_tokens_pending(&self) -> bool {
+        self.path(TOKENS_PENDING).exists()
+    }
+
+    pub fn set_tokens_pending(&self, are_pending: bool) -> Result<(), CommandError> {
+        if are_pending { self.write(TOKENS_PENDING, &()) } else { self.remove(TOKENS_PENDING) }
     }
 
     /// An installation stores its version, drops the proposals, and only then makes the version `known` to the agent.
@@ -272,7 +306,7 @@ impl State<'_> {
 
     /// Keeps a version that may come to count. The file's name must not give its digest away.
     pub(crate) fn keep_proposal(&self, proposal: &Proposal) -> Result<(), CommandError> {
-        self.write(&format!("{PROPOSAL}{}", crate::system::random_text()?), proposal)
+        self.write(&format!("{PROPOSAL}{}", system::random_text()?), proposal)
     }
 
     pub(crate) fn kept(&self) -> Vec<Proposal> {

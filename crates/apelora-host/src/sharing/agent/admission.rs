@@ -1,11 +1,8 @@
 //! Issues tokens, and admits the hosts that bring one.
 
-use std::time::Duration;
-
-use apelora_sharing::{
-    Database, HostKey, Invitation, Key, Role, TOKEN_LIFETIME, Token, Version, Wish, check_clock,
-};
+use apelora_sharing::{Database, HostKey, Invitation, Key, Role, Version, Wish, check_clock};
 use serde_json::{Value, json};
+use tokio::task::block_in_place;
 
 use super::Agent;
 use super::commit::Order;
@@ -17,9 +14,6 @@ use crate::sharing::state::{database_of, is_in_files};
 use crate::sharing::{differences, view};
 use crate::system;
 
-/// How long a token is remembered after its end, so that its error can say why it does not work.
-const REMEMBERED: Duration = Duration::from_secs(7 * 86_400);
-
 impl Agent {
     pub(super) async fn invite(&self, by: &str, name: String, wish: Wish) -> Result<Invited, Refusal> {
         match self.database.shared().await {
@@ -27,8 +21,8 @@ impl Agent {
             Err(_) => drop(self.catch_up().await),
         }
         let joined = self.joined();
-        let (version, own) =
-            (&joined.version, joined.host().ok_or(Refusal::NotHere("it was removed".to_owned()))?);
+        let version = &joined.version;
+        joined.host().ok_or(Refusal::NotHere("it was removed".to_owned()))?;
         if name == joined.name || wish.replaces.as_ref() == Some(&joined.name) {
             return Err(Refusal::NotHere("a host cannot give away its own place".to_owned()));
         }
@@ -44,14 +38,8 @@ impl Agent {
             let role = version.roster().remove(old).map_err(Refusal::Final)?;
             notes.extend((role == Role::Worker).then(|| secrets_of(old, version)));
         }
-        let secret = system::random().map_err(|error| Refusal::NotHere(error.to_string()))?;
-        let (now, _changing) = (system::unix_time(), self.changing.lock().await);
-        let mut invitations = self.state().invitations()?;
-        invitations.retain(|old| old.issued_at + TOKEN_LIFETIME + REMEMBERED > now);
-        let (digest, by) = (Invitation::digest_of(&secret), by.to_owned());
-        invitations.push(Invitation { digest, name, wish, by, base: version.number, issued_at: now });
-        self.state().set_invitations(&invitations)?;
-        Ok(Invited { token: Token { address: own.address, issuer: own.key, secret }.text(), notes })
+        let token = block_in_place(|| self.state().issue_token(&joined, by, name, wish))?;
+        Ok(Invited { token: token.text(), notes })
     }
 
     /// Answers [`Request::Join`] from the holder of the certificate `key`.

@@ -4,7 +4,6 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use apelora_client::api::{Level, Passing, Status};
-use apelora_sharing::Edits;
 
 use super::apply::{self, Work};
 use super::incus::{Cluster, Connection};
@@ -22,8 +21,6 @@ use crate::local::join_file::JoinFile;
 use crate::local::programs;
 use crate::local::snapshot::Snapshot;
 use crate::output::print_raw;
-use crate::sharing::link::Agents;
-use crate::sharing::protocol::Change;
 use crate::sharing::state::State;
 
 /// How long setup waits for a verdict that is not about the start of the worker.
@@ -61,7 +58,9 @@ pub(super) fn execute(
             ..host.unfinished.clone().unwrap_or_default()
         };
         let before = Snapshot::read(files)?.items().unwrap_or_default();
-        let (admin, sharing) = (admin.transpose()?, sharing::Work { address: args.address, joining, before });
+        let member = cluster.servers.iter().find(|it| Some(&it.name) == cluster.own.as_ref()).cloned();
+        let sharing = sharing::Work { address: args.address, joining, member, before };
+        let admin = admin.transpose()?;
         let mut work = Work { files, connection, environment, token, admin, unfinished, sharing };
         if restarts {
             work.note_unfinished()?;
@@ -70,8 +69,12 @@ pub(super) fn execute(
     }
     let has_begun = begins_sharing
         || args.restore.is_some()
-        || host.unfinished.as_ref().is_some_and(|unfinished| unfinished.begins_sharing);
-    let invitations = if has_begun { invite_others(files, cluster) } else { Vec::new() };
+        || host.unfinished.as_ref().is_some_and(|unfinished| unfinished.begins_sharing)
+        || are_tokens_pending(files);
+    let invited = if has_begun { invite_others(files, cluster) } else { Ok(Vec::new()) };
+    let is_invited = has_begun && invited.is_ok();
+    let invitations = invited
+        .unwrap_or_else(|error| vec![format!("No other host can join this one by a token now: {error}.")]);
     show_verdict(restarts, args.join.is_some())?;
     if !invitations.is_empty() {
         // A token must not be wrapped.
@@ -82,6 +85,9 @@ pub(super) fn execute(
                 .chain(["\n".into()])
                 .collect::<String>(),
         )?;
+    }
+    if is_invited {
+        State(files).set_tokens_pending(false)?;
     }
     next.iter()
         .chain(&lease_advice(args, files, connection, host))
@@ -102,12 +108,15 @@ fn lease_advice(args: &SetupArgs, files: &Files, connection: &Connection, host: 
 }
 
 /// Has the first version stored in the database, and returns how the other hosts join.
-fn invite_others(files: &Files, cluster: &Cluster) -> Vec<String> {
-    let invite = || {
-        Agents::new(files, &State(files).required()?)?.change(Change::Edits(Edits::new()), false)?;
-        sharing::invitations(files, &cluster.servers)
-    };
-    invite().unwrap_or_else(|error| vec![format!("No other host can join this one by a token now: {error}.")])
+fn invite_others(files: &Files, cluster: &Cluster) -> Result<Vec<String>, CommandError> {
+    let warning = sharing::record_first_version(files)?;
+    Ok(warning.into_iter().chain(sharing::invitations(files, &cluster.servers)?).collect())
+}
+
+/// Whether an earlier run ended before it printed the tokens, and no other host has joined since.
+fn are_tokens_pending(files: &Files) -> bool {
+    State(files).are_tokens_pending()
+        && State(files).joined().is_ok_and(|joined| joined.is_some_and(|joined| joined.is_alone()))
 }
 
 fn announce(host: &Host, cluster: &Cluster, plan: &Plan) -> Result<(), CommandError> {
@@ -173,3 +182,6 @@ fn next_steps(args: &SetupArgs, host: &Host, plan: &Plan) -> Option<String> {
     (args.join.is_none() && plan.steps.iter().any(makes_map))
         .then(|| "`apelora bmc add` adds the servers' BMCs, if they have any.".to_owned())
 }
+
+#[cfg(test)]
+mod tests;

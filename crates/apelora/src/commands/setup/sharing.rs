@@ -6,7 +6,7 @@ use std::time::Duration;
 use apelora_server::user_file::HOST_ACCOUNTS;
 use apelora_sharing::{Database, Items, Key, Role, Version, Wish, edits_between};
 
-use super::incus::Connection;
+use super::incus::{Connection, Server};
 use super::join_token::Joining;
 use super::plan::finish;
 use super::step::{Plan, Step};
@@ -20,7 +20,7 @@ use crate::local::snapshot::{GALERA_PEM, Snapshot, galera_pem, path_of};
 use crate::output::print_message;
 use crate::sharing::install::Install;
 use crate::sharing::link::{Agents, LONG};
-use crate::sharing::protocol::{Change, Invited, PORT, Request};
+use crate::sharing::protocol::{Change, Invited, PORT, Refusal, Request};
 use crate::sharing::root_login;
 use crate::sharing::state::{Joined, State, database_of};
 use crate::system;
@@ -36,6 +36,8 @@ pub(super) struct Work {
     /// The value of `--address`.
     pub(super) address: Option<SocketAddr>,
     pub(super) joining: Option<Joining>,
+    /// The cluster member that this host is, as it was read for the plan.
+    pub(super) member: Option<Server>,
     /// The files before the first step.
     pub(super) before: Items,
 }
@@ -113,7 +115,11 @@ impl Work {
             }
         })?;
         let local = Snapshot::read(files)?;
-        let (name, cluster) = connection.own_name(&local.settings)?;
+        let (name, cluster) = match &self.member {
+            // `own_name` would take this host for a non-member if its request to Incus failed.
+            Some(Server { name, url, .. }) => (name.clone(), vec![(name.clone(), url.clone())]),
+            None => connection.own_name(&local.settings)?,
+        };
         let mut items = local.items()?;
         let host = apelora_sharing::Host {
             address: self.own_address(&local, &items)?,
@@ -127,6 +133,7 @@ impl Work {
         items.extend(not_in_files);
         let installation = installation.map_or_else(system::random_text, Ok)?;
         let joined = Joined { name, version: Version::first(installation, items, system::random_text()?) };
+        State(files).set_tokens_pending(true)?;
         Install { joined: &joined, edits: &edits, expected: &Items::new(), restarts: false }.run(files)?;
         Ok(joined)
     }
@@ -220,11 +227,27 @@ pub(super) fn start_agent(files: &Files) -> Result<(), CommandError> {
     Ok(())
 }
 
+/// Has the first version stored in the database. Returns a warning if the agent or the database is unavailable.
+///
+/// Fails if no host could join, for example because another installation uses the database.
+pub(super) fn record_first_version(files: &Files) -> Result<Option<String>, CommandError> {
+    let joined = State(files).required()?;
+    // A join has stored it already.
+    if !joined.is_alone() {
+        return Ok(None);
+    }
+    match Agents::new(files, &joined)?.record_version() {
+        Ok(()) => Ok(None),
+        Err(Refusal::NotHere(cause)) => Ok(Some(format!(
+            "Warning: the shared configuration may not be in the database yet: {cause}. Other hosts can join as soon as \
+             this host's agent reaches the database."
+        ))),
+        Err(refusal) => Err(refusal.into()),
+    }
+}
+
 /// Says how the other hosts join, with a token for each that is to run a worker.
-pub(super) fn invitations(
-    files: &Files,
-    servers: &[super::incus::Server],
-) -> Result<Vec<String>, CommandError> {
+pub(super) fn invitations(files: &Files, servers: &[Server]) -> Result<Vec<String>, CommandError> {
     let joined = State(files).required()?;
     let (roster, agents) = (joined.version.roster(), Agents::new(files, &joined)?);
     let others = || servers.iter().filter(|server| !roster.hosts.contains_key(&server.name));
@@ -238,8 +261,12 @@ pub(super) fn invitations(
     };
     let mut lines = Vec::new();
     for server in &invited {
-        let request = Request::Invite { name: server.name.clone(), wish: Wish::default() };
-        let Invited { token, .. } = agents.ask(&request, &[], LONG)?;
+        let (name, wish) = (server.name.clone(), Wish::default());
+        // The only host has the latest version, so its tokens need not depend on services that have just started.
+        let token = match joined.is_alone() {
+            true => State(files).issue_token(&joined, &joined.name, name, wish)?.text(),
+            false => agents.ask::<Invited>(&Request::Invite { name, wish }, &[], LONG)?.token,
+        };
         lines.push(format!("  on {}: apelora setup --join {token}", server.name));
     }
     if !lines.is_empty() {
