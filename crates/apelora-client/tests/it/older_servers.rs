@@ -41,7 +41,7 @@ fn assert_says_older(outcome: Result<(), ClientError>) {
 
 #[tokio::test]
 async fn an_old_answer_is_read_or_called_old() {
-    for release in ["f7d42e4b", "9cdbbd52"] {
+    for release in ["f7d42e4b", "9cdbbd52", "fe4947ef", "404ce241", "2c5cbf53"] {
         let server = async |path: &str| replaying(release, &format!("GET /apelora/v1/{path}")).await;
         let mut outcomes = vec![server("members").await.client().members().await.map(drop)];
         for member in ["s1", "s3", "s4"] {
