@@ -212,7 +212,7 @@ end_suite() {
   report_suite "$name" "${BEGAN[$name]}"
   # Without the lines of tests that passed: what they printed stays.
   [[ -n $FOLLOWER ]] ||
-    grep -vE '^ +(PASS \[|SLOW \[>|Compiling |Checking |Documenting |Executable )|^ok [0-9]+ - |^# [0-9.]+ s$|^1\.\.[0-9]+$|^ *$' "$WORK/log/$name" || true
+    grep -vE '^ +(PASS \[|SLOW \[>|Compiling |Checking |Documenting |Executable )|::.* PASSED |\] PASSED |^ *$' "$WORK/log/$name" || true
   FOLLOWER=''
   if [[ $(count failed "$name") -gt 0 ]]; then
     remember_failure "$name"
@@ -223,7 +223,7 @@ end_suite() {
 tell_progress() {
   local name line=""
   for name in "${RUNNING[@]}"; do
-    line+="; $name $(grep -cE '^ +(PASS|FAIL|TIMEOUT) \[|^(not )?ok [0-9]+ - |^(passed|FAILED) ' "$WORK/log/$name" || true) tests"
+    line+="; $name $(grep -cE '^ +(PASS|FAIL|TIMEOUT) \[| (PASSED|FAILED) |^(passed|FAILED) ' "$WORK/log/$name" || true) tests"
   done
   printf '%4d s: %d suites wait%s\n' "$SECONDS" "${#WAITING[@]}" "$line"
 }

@@ -11,24 +11,16 @@
 #   needs    installs what cargo does not bring; a suite that has it is left out with --quick
 #   wants    installs what makes the suite more complete, but not with --quick
 #
-# A suite counts through cargo_tests, tap_tests, `check` and `result`. It stops what it starts with `at_end`. Suites run at the same
-# time, so each keeps to its own files, ports and databases. scripts/lib/inputs.toml says which changes can affect it.
+# A suite counts through cargo_tests, `pytest`, `check` and `result`. It stops what it starts with `at_end`. Suites run at the same
+# time, so each keeps to its own files, ports and databases. scripts/lib/groups.toml says which changes select it.
 
 WORK=$PWD/.work
 export WORK
 # Clients of the tests must find what listens on loopback, also behind a proxy.
 export NO_PROXY=127.0.0.1,localhost,::1${NO_PROXY:+,$NO_PROXY}
 export no_proxy=$NO_PROXY
-# The results of this suite, one a line: passed|failed|skipped, name, reason, seconds.
+# The results of this suite, one a line: passed|failed|skipped, name, reason.
 RESULTS=$WORK/results/${SUITE:-}
-# Why the suite replay is skipped, which is allowed at every level.
-# shellcheck disable=SC2034 # used by the scripts that read this one
-NO_PUBLISHED_ANSWERS="the published BMC and MAAS answers are not in ../shared/contracts"
-# Why the suite notify skips its case with a real ntfy server, which is allowed at every level.
-# shellcheck disable=SC2034 # used by the scripts that read this one
-NO_NTFY="ntfy needs micromamba and conda-forge"
-# Why the tests on MySQL are skipped, which is allowed at every level: Debian has no MySQL.
-NO_MYSQL="MySQL needs micromamba and conda-forge"
 NO_SUCH_TEST="no test has such a name"
 
 die() { printf 'scripts/test: %s\n' "$*" >&2; exit 2; }
@@ -105,12 +97,13 @@ uv_install() {
   online "$venv/bin/uv" pip install --quiet --system-certs --compile-bytecode ${index:+--default-index "$index"} "$@"
 }
 
-# need_ironic_plugin: the plugin's wheel for PYTHON, in a folder of this suite, because several suites share the interpreter.
-need_ironic_plugin() {
-  export PYTHONPATH=$WORK/plugin-$SUITE
-  rm -rf "$PYTHONPATH"
-  "$PYTHON" -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation --target "$PYTHONPATH" \
-    ./clients/ironic-middleware
+need_pytest() { need_python venv tests/e2e/requirements.txt; }
+
+# need_root [COMMAND...]: skips the suite unless it may create namespaces, and run the command in them.
+need_root() {
+  unshare --net --mount --pid --fork "${@:-true}" >/dev/null 2>&1 && return
+  result skipped "suite $SUITE" "no right to make network namespaces or loop devices"
+  exit 0
 }
 
 # need_package: the Debian package of the program that every suite tests, and what makes systems to install it on; sets
@@ -129,35 +122,6 @@ need_package() {
   export PACKAGE=$WORK/deb-$SUITE/$built
 }
 
-# Labs with Incus -------------------------------------------------------------------------------------------------
-
-# report_no_lab: a skip on a developer's machine, a failure in CI.
-report_no_lab() {
-  local outcome=skipped
-  [[ ${CI:-} != true ]] || outcome=failed
-  result "$outcome" "suite $SUITE" "no right to make network namespaces or loop devices"
-  [[ $outcome = skipped ]]
-}
-
-# can_make_a_lab: whether this machine lets us have namespaces (network, mounts, time), links between them and loop devices.
-can_make_a_lab() {
-  local name=apelora-try-$$ image status=1
-  [[ $(id -u) = 0 ]] || return 1
-  need_program ip iproute2
-  image=$(mktemp /tmp/apelora-try.XXXXXX)
-  truncate -s 1M "$image"
-  if ip netns add "$name" 2>/dev/null; then
-    if ip link add "at$$" type veth peer name "au$$" netns "$name" 2>/dev/null && ip link del "at$$" &&
-      unshare --mount --time mount -t tmpfs none /mnt 2>/dev/null && losetup -f --show "$image" >"$image.loop" 2>/dev/null; then
-      losetup -d "$(cat "$image.loop")"
-      status=0
-    fi
-    ip netns del "$name"
-  fi
-  rm -f "$image" "$image.loop"
-  return "$status"
-}
-
 # Databases -------------------------------------------------------------------------------------------------------
 
 # need_database postgres|mariadb: a server on loopback that all suites share; each test makes its own database there. Sets
@@ -166,19 +130,10 @@ need_database() {
   install_database "$1"
   # Its user has to get there.
   chmod 711 "$SHARED"
-  start_database "$1" "$SHARED/$1"
-}
-
-# need_own_database postgres|mariadb: a server for this suite alone, which it may stop. Sets APELORA_TEST_<NAME>_WORK too.
-need_own_database() {
-  local folder
-  install_database "$1"
-  # Away from the checkout, which the server's user may not be able to enter.
-  folder=$(mktemp -d "/tmp/apelora-$1.XXXXXX")
-  at_end "rm -rf $folder"
-  at_end "tests/labs/$1.sh stop $folder"
-  start_database "$1" "$folder"
-  export "APELORA_TEST_${1^^}_WORK=$folder"
+  mkdir -p "$SHARED/$1"
+  # Not in $(...), which would wait for the server to end. `start` does nothing where the server runs.
+  flock -o "$SHARED/$1" tests/labs/"$1".sh start "$SHARED/$1" >"$WORK/$1.log"
+  export "APELORA_TEST_${1^^}_URL=$(tests/labs/"$1".sh url "$SHARED/$1")"
 }
 
 # start_mysql VERSION: a MySQL for this suite alone, which the tests then use in place of MariaDB. Fails with a skip where it
@@ -186,7 +141,7 @@ need_own_database() {
 start_mysql() {
   local folder
   export MYSQL_PREFIX=$WORK/mysql-${1%.*}
-  [[ -x $MYSQL_PREFIX/bin/mysqld ]] || is_there micromamba || { result skipped "MySQL $1" "$NO_MYSQL" && return 1; }
+  [[ -x $MYSQL_PREFIX/bin/mysqld ]] || is_there micromamba || { result skipped "MySQL $1" "MySQL needs micromamba and conda-forge" && return 1; }
   in_turn install_mysql "$1"
   need_program openssl openssl
   folder=$(mktemp -d /tmp/apelora-mysql.XXXXXX)
@@ -212,13 +167,6 @@ install_database() {
   need_program openssl openssl
 }
 
-start_database() {
-  mkdir -p "$2"
-  # Not in $(...), which would wait for the server to end. `start` does nothing where the server runs.
-  flock -o "$2" tests/labs/"$1".sh start "$2" >"$WORK/$1.log"
-  export "APELORA_TEST_${1^^}_URL=$(tests/labs/"$1".sh url "$2")"
-}
-
 # Keystone --------------------------------------------------------------------------------------------------------
 
 # need_keystone: the run's one Keystone, as it was after its set-up; sets APELORA_TEST_KEYSTONE. A suite may change and stop
@@ -234,7 +182,7 @@ need_keystone() {
 # Counting --------------------------------------------------------------------------------------------------------
 
 # result passed|failed|skipped NAME [REASON]
-result() { printf '%s\t%s\t%s\t\n' "$1" "$2" "${3:-}" >>"$RESULTS"; }
+result() { printf '%s\t%s\t%s\n' "$1" "$2" "${3:-}" >>"$RESULTS"; }
 
 # check NAME COMMAND...: counts a command as one test.
 check() { if "${@:2}"; then result passed "$SUITE: $1"; else result failed "$SUITE: $1"; fi; }
@@ -285,36 +233,32 @@ nextest() {
   printf '[profile.default.junit]\npath = "%s"\n' "$report" >"$config"
   rm -f "$report"
   cargo nextest run --locked --tool-config-file "apelora:$config" "$@" || status=$?
-  if ! grep -qs '<testcase ' "$report"; then
-    result failed "suite $SUITE" "$([[ $status = 4 ]] && echo "$NO_SUCH_TEST" || echo "its tests do not build")"
-    return 1
-  fi
-  # One testcase element a line; a failed one holds a failure or error element.
-  awk 'function give() { if (name != "") printf "%s\t%s\t\t%s\n", state, name, secs }
-    match($0, /<testcase name="[^"]*" classname="[^"]*" timestamp="[^"]*" time="[^"]*"/) {
-      give(); split(substr($0, RSTART, RLENGTH), part, "\""); name = part[4] " " part[2]; secs = part[8]; state = "passed" }
-    /<(failure|error)[ >]/ { state = "failed" }
-    END { give() }' "$report" >>"$RESULTS"
+  add_results "$report" "$([[ $status = 4 ]] && echo "$NO_SUCH_TEST" || echo "its tests do not build")"
   return "$status"
 }
 
-# tap_tests NAME COMMAND...: a program that reports as the Test Anything Protocol has it: `ok N - NAME`,
-# `not ok N - NAME`, `ok N - NAME # SKIP REASON`, and the plan `1..N` at its end. `# 1.5 s` behind a test is its time.
-tap_tests() {
-  local suite=$1 log=$WORK/$1.tap status=0 ran plan
-  shift
-  "$@" | tee "$log" || status=$?
-  awk -v suite="$suite" 'function give() { if (name != "") printf "%s\t%s %s\t%s\t%s\n", state, suite, name, reason, secs; name = "" }
-    match($0, /^(not )?ok [0-9]+ - /) {
-      give(); state = /^not/ ? "failed" : "passed"; name = substr($0, RLENGTH + 1); reason = secs = ""
-      if (i = index(name, " # SKIP ")) { state = "skipped"; reason = substr(name, i + 8); name = substr(name, 1, i - 1) } }
-    match($0, /^# [0-9.]+ s$/) { secs = $2 }
-    END { give() }' "$log" >>"$RESULTS"
-  ran=$(grep -cE '^(not )?ok ' "$log" || true)
-  plan=$(sed -n 's/^1\.\.\([0-9]*\)$/\1/p' "$log")
-  [[ -n $plan && $plan = "$ran" && $ran != 0 ]] ||
-    result failed "$suite" "ended early: $ran of ${plan:-an unknown number of} tests reported"
+# pytest ARGS...: pytest in the environment of PYTHON, counted. Only a suite's long form has the long tests.
+pytest() {
+  local status=0 report=$WORK/results/$SUITE.xml form=(-m "not long")
+  [[ $FORM != long ]] || form=(--long)
+  rm -f "$report"
+  "$PYTHON" -m pytest --verbose -raP --durations 3 --junit-xml "$report" "${form[@]}" "$@" || status=$?
+  add_results "$report" "pytest ran no test"
   return "$status"
+}
+
+# named_scenarios: pytest's -k expression for the scenarios in APELORA_TEST_SCENARIOS, or for all.
+named_scenarios() { sed -E 's/[^ ]+/[&]/g; s/\] +\[/] or [/g; s/^ *$/test_/' <<<"${APELORA_TEST_SCENARIOS:-}"; }
+
+# add_results JUNIT-REPORT CAUSE: a report without tests is a failure, with this cause.
+add_results() {
+  grep -qs '<testcase ' "$1" || { result failed "suite $SUITE" "$2" && return 1; }
+  awk -v RS='<' 'function value(key, rest) { rest = substr($0, index($0, " " key "=\"") + length(key) + 3); sub(/".*/, "", rest); return rest }
+    function flush() { if (name != "") printf "%s\t%s\t%s\n", state, name, reason }
+    /^testcase / { flush(); name = value("classname") " " value("name"); state = "passed"; reason = "" }
+    /^skipped / { state = "skipped"; reason = value("message") }
+    /^(failure|error)[ >\/]/ { state = "failed" }
+    END { flush() }' "$1" >>"$RESULTS"
 }
 
 # The end of a suite ----------------------------------------------------------------------------------------------

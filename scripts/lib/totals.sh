@@ -4,15 +4,10 @@
 # One line for each suite that has ended.
 TIMES=()
 
-result_of() { printf '%s\t%s\t%s\t\n' "$2" "$3" "$4" >>"$WORK/results/$1"; }
+result_of() { printf '%s\t%s\t%s\n' "$2" "$3" "$4" >>"$WORK/results/$1"; }
 
 # count STATE SUITE
 count() { grep -c "^$1"$'\t' "$WORK/results/$2" || true; }
-
-# processor_time SUITE: the seconds of all that it ran and waited for, which leaves out the servers that it started.
-processor_time() {
-  sed -n '2s/[ms]/ /gp' "$WORK/results/$1.times" 2>/dev/null | awk '{ s = 60 * ($1 + $3) + $2 + $4 } END { printf "%d", s }'
-}
 
 minutes() { printf '%d:%02d' "$(($1 / 60))" "$(($1 % 60))"; }
 
@@ -21,7 +16,7 @@ report_suite() {
   local counts secs=$((SECONDS - $2))
   counts="$(count passed "$1") passed, $(count failed "$1") failed, $(count skipped "$1") skipped"
   say "suite $1: $counts in $secs s"
-  TIMES+=("$(printf '%7s %7s %10s  %-19s %s' "$(minutes "$2")" "$(minutes "$secs")" "$(minutes "$(processor_time "$1")")" "$1" "$counts")")
+  TIMES+=("$(printf '%7s %7s  %-19s %s' "$(minutes "$2")" "$(minutes "$secs")" "$1" "$counts")")
 }
 
 # Run by hand with scripts/night, or to follow one case. They are named here, so that nothing else can hide behind
@@ -62,8 +57,8 @@ every_ignored_test_ran() {
 # may_skip REASON: whether a test may be skipped for this reason.
 may_skip() {
   case $1 in
-    "--quick given" | "real hardware not given" | "$NO_PUBLISHED_ANSWERS" | "$NO_NTFY" | "$NO_MYSQL") return 0 ;;
-    "no right to make network namespaces or loop devices") [[ $LEVEL != ci ]] ;;
+    "--quick given" | "real hardware not given" | *" needs micromamba and conda-forge" | *" are not in ../shared/contracts") return 0 ;;
+    "no right to make network namespaces or loop devices") [[ $LEVEL != ci && ${CI:-} != true ]] ;;
     *) return 1 ;;
   esac
 }
@@ -75,7 +70,7 @@ fail_forbidden_skips() {
   mapfile -t lines <"$WORK/results/$1"
   for line in "${lines[@]}"; do
     if [[ $line = skipped$'\t'* ]] && reason=$(cut -f 3 <<<"$line") && ! may_skip "$reason"; then
-      printf 'failed\t%s\tcould not run: %s\t\n' "$(cut -f 2 <<<"$line")" "$reason"
+      printf 'failed\t%s\tcould not run: %s\n' "$(cut -f 2 <<<"$line")" "$reason"
     else
       printf '%s\n' "$line"
     fi
@@ -89,11 +84,8 @@ print_totals() {
   passed=$(grep -c $'^passed\t' "$all" || true)
   failed=$(grep -c $'^failed\t' "$all" || true)
   skipped=$(grep -c $'^skipped\t' "$all" || true)
-  # Reads to the end: `head` would end `sort` with a signal, and with it this script.
-  sort -t $'\t' -k 4,4nr "$all" | awk -F '\t' 'NR == 1 && $4 { print "\n== the slowest tests" }
-    NR <= 10 && $4 { printf "%7.1f s  %s\n", $4, $2 }'
   say "the time of each suite, in minutes"
-  printf '%7s %7s %10s  %s\n' began took processor suite
+  printf '%7s %7s  %s\n' began took suite
   printf '%s\n' "${TIMES[@]}"
   say "totals"
   awk -F '\t' '$1 == "skipped" { print "skipped: " $2 ": " $3 }' "$all"

@@ -1,25 +1,14 @@
 #!/usr/bin/env bash
-# The alert rules of docs/alerts.yml, checked by Prometheus' own tool; reports as the Test Anything Protocol has it.
+# The alert rules of docs/alerts.yml, checked by Prometheus' own tool: `check.sh FUNCTION` runs one check.
+# tests/e2e/monitoring/test_alerts.py runs them all.
 #
 # Each test of alerts.test.yml is a night: which alerts it must raise, and which not. A rule without a night fails.
-# shellcheck disable=SC2317 # `report` calls the functions
 set -uo pipefail
 cd "$(dirname "$0")" || exit
 
-count=0 failed=0
-# report NAME COMMAND...
-report() {
-  local name=$1 said
-  shift
-  count=$((count + 1))
-  if said=$("$@" 2>&1); then
-    echo "ok $count - $name"
-  else
-    echo "not ok $count - $name"
-    printf '# %s\n' "${said//$'\n'/$'\n# '}"
-    failed=1
-  fi
-}
+rules_can_be_loaded() { promtool check rules ../../docs/alerts.yml; }
+
+every_night_raises_its_alerts_and_no_others() { promtool test rules alerts.test.yml; }
 
 every_rule_has_a_night() {
   local alert missing=0
@@ -49,10 +38,4 @@ every_figure_is_there() {
   return "$missing"
 }
 
-report "the rules can be loaded" promtool check rules ../../docs/alerts.yml
-report "every night raises its alerts and no others" promtool test rules alerts.test.yml
-report "every rule has a night in which it is raised" every_rule_has_a_night
-report "every rule is in the runbook" every_rule_is_in_the_runbook
-report "every figure of the rules is exported" every_figure_is_there
-echo "1..$count"
-exit "$failed"
+"$1"

@@ -1,10 +1,7 @@
 """Typed maintenance beside a real Ironic on MariaDB: the same results with and without Apelora in front, holds that nobody
 clears by accident, an Ironic that goes on without Apelora, and the way back.
 
-  beside_ironic.py          the short form
-  beside_ironic.py long     on the newest release, also load on both services, and the added time of a passed request
-
-The cases build on each other. ironic_lab.py says how to choose the release of Ironic.
+The cases build on each other.
 """
 import collections
 import contextlib
@@ -27,7 +24,7 @@ from ironicclient import shell
 from openstack import exceptions as sdk_errors
 
 from harness import apelora, clean_environment, equal, eventually
-from ironic_lab import LAB, Release, client, settled
+from api.ironic.lab import LAB, NEWEST, client, settled
 
 BIN = pathlib.Path(sys.executable).parent
 # What differs between two runs of the same requests.
@@ -373,7 +370,7 @@ def way_back():
 
 def upgrade():
     """To the newest release, while Apelora runs. The old Ironic serves on the new schema until it is replaced."""
-    newest = Release.of(sys.executable)
+    newest = NEWEST
     LAB.adopt('--ironic-url', LAB.url, '--guard')
     LAB.start_apelora()
     with held(LAB.gateway.url, 'upgraded') as (path, _):
@@ -543,7 +540,7 @@ for _ in range(20000):
 times.sort()
 print(times[10000] * 1000, times[19800] * 1000)
 '''
-    done = subprocess.run([sys.executable, '-c', code], check=True, capture_output=True, text=True, timeout=120)
+    done = subprocess.run([NEWEST.python, '-c', code], check=True, capture_output=True, text=True, timeout=120)
     median, slow = map(float, done.stdout.split())
     print(f'# added by the plugin: p50 {median:.3f} ms, p99 {slow:.3f} ms')
     equal(median < 5, True, 'added time below 5 ms')
@@ -554,12 +551,3 @@ LONG = [
     ('gateway: added time of a passed request', added_time),
     ('plugin: added time of a passed request', added_time_of_the_plugin),
 ]
-
-
-if __name__ == '__main__':
-    # The long cases need both ways to Ironic, which there are before the plugin is installed.
-    long = LONG if sys.argv[1:] == ['long'] else []
-    if LAB.release.has_plugin:
-        LAB.report([*GATEWAY, *long, *PLUGIN, *CONDUCTOR, *BACK])
-    else:
-        LAB.report([*GATEWAY, *CONDUCTOR, *BACK, *UPGRADE])

@@ -1,7 +1,6 @@
 """The clients that operators have, unchanged, against `apelora server`: both commands and the SDK, with and without
 passwords; and the usage scenarios of typed maintenance, where those clients read what others asserted."""
 import json
-import os
 import pathlib
 import subprocess
 import sys
@@ -10,7 +9,7 @@ import openstack
 from openstack import exceptions as sdk_errors
 
 import scenarios
-from harness import ROOT, Server, Work, clean_environment, equal, report
+from harness import ROOT, Server, Work, clean_environment, equal
 
 HOME = ROOT / '.work' / 'clients-home'
 BIN = pathlib.Path(sys.executable).parent
@@ -180,9 +179,6 @@ def scenario_case(number, title, play):
     return f'scenario {number}: {title}', case
 
 
-if __name__ == '__main__':
-    os.environ.pop('OS_CLOUD', None)
-    commands = [command_case(command, auth) for auth in ('noauth', 'http_basic') for command in ('baremetal', 'openstack')]
-    report({'--sdk': [], '--once': commands[-1:], '': commands}[''.join(sys.argv[1:])]
-           + [sdk_case('noauth'), sdk_case('http_basic'), ('a wrong or missing password is refused', wrong_password)]
-           + [scenario_case(*scenario) for scenario in scenarios.SCENARIOS], at_once=2)
+COMMANDS = [command_case(command, auth) for auth in ('noauth', 'http_basic') for command in ('baremetal', 'openstack')]
+CASES = ([sdk_case('noauth'), sdk_case('http_basic'), ('a wrong or missing password is refused', wrong_password)]
+         + [scenario_case(*scenario) for scenario in scenarios.SCENARIOS])

@@ -1,33 +1,27 @@
-"""kill -9 of the server in the middle of load: after the restart every acknowledged change is there, and no half one.
-
-  crash.py SEED [ENGINE=CYCLES ...]     ENGINE: sqlite, postgres, mariadb
-"""
+"""kill -9 of the server in the middle of load: after the restart every acknowledged change is there, and no half one."""
 import contextlib
 import random
 import sqlite3
-import sys
 import time
 
-from databases import MariaDb, Postgres, Sqlite, disagreements
-from harness import Server, Work, apelora, eventually, report
+from databases import Sqlite, disagreements
+from harness import Server, Work, apelora, eventually
 from load import OwnNode, Worker
 
 WORKERS, NODES_EACH = 4, 3
 
 
-def case(engine, cycles, seed):
-    def run():
-        with Work() as work:
-            database = engine(work)
-            apelora('db', 'upgrade', '--database-url', database.url)
-            server = Server(work, database.url, APELORA_HISTORY_MAX_ENTRIES='0', APELORA_LOG='warn')
-            try:
-                crash(server, database, cycles, random.Random(seed))
-            finally:
-                if server.process and server.process.poll() is None:
-                    server.kill()
-            database.drop()
-    return f'{engine.name}: {cycles} times kill -9 under load', run
+def play(engine, cycles, seed):
+    with Work() as work:
+        database = engine(work)
+        apelora('db', 'upgrade', '--database-url', database.url)
+        server = Server(work, database.url, APELORA_HISTORY_MAX_ENTRIES='0', APELORA_LOG='warn')
+        try:
+            crash(server, database, cycles, random.Random(seed))
+        finally:
+            if server.process and server.process.poll() is None:
+                server.kill()
+        database.drop()
 
 
 def crash(server, database, cycles, pick):
@@ -106,11 +100,3 @@ class Opened:
 
     def rows(self, statement):
         return self.connection.execute(statement).fetchall()
-
-
-if __name__ == '__main__':
-    seed_, *wanted = sys.argv[1:]
-    engines = {'sqlite': Sqlite, 'postgres': Postgres, 'mariadb': MariaDb}
-    print(f'# seed {seed_}')
-    report([('half changes are seen', checked)] + [case(engines[name], int(cycles), f'{seed_}-{name}')
-            for name, _, cycles in (argument.partition('=') for argument in wanted)])

@@ -1,10 +1,5 @@
-"""What the end-to-end suites share: the server under test, a client without manners, and the report.
-
-A suite is a list of (name, function). It reports in the Test Anything Protocol: one line for each case, the cause of a
-failure behind `#`, the plan at the end.
-"""
+"""What the end-to-end suites share: the server under test, and a client without manners."""
 import atexit
-import concurrent.futures
 import http.client
 import json
 import os
@@ -13,10 +8,8 @@ import select
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import time
-import traceback
 
 from ports import free_port
 
@@ -27,34 +20,8 @@ NEW = '1.116'  # the microversion of typed maintenance
 OLD = '1.115'  # the highest one that other clients know
 
 
-class Skip(Exception):
-    """The case cannot run here; the reason is one of those that scripts/test accepts."""
-
-
-def report(cases, at_once=1):
-    """Runs the cases, so many of them at once, and exits with 1 if one of them failed."""
-    def judge(numbered):
-        number, (name, case) = numbered
-        began, cause = time.monotonic(), ''
-        try:
-            case()
-            line = f'ok {number} - {name}'
-        except Skip as why:
-            line = f'ok {number} - {name} # SKIP {why}'
-        except (Exception, SystemExit):  # pylint: disable=broad-except
-            line, cause = f'not ok {number} - {name}', traceback.format_exc()
-        return f'{cause}{line}\n# {time.monotonic() - began:.1f} s'
-
-    failed = False
-    with concurrent.futures.ThreadPoolExecutor(at_once) as pool:
-        for told in pool.map(judge, enumerate(cases, 1)):
-            failed |= '\nnot ok ' in f'\n{told}'
-            print(told, flush=True)
-    print(f'1..{len(cases)}', flush=True)
-    sys.exit(1 if failed else 0)
-
-
 def equal(got, wanted, what=''):
+    __tracebackhide__ = True
     if got != wanted:
         raise AssertionError(f'{what + ": " if what else ""}got {got!r}, wanted {wanted!r}')
 

@@ -1,9 +1,9 @@
 """Operators, owners and lessees as a real Keystone knows them.
 
-  identity.py people     the usage scenarios with the clients that they have, and tokens that do not count
-  identity.py trouble    a Keystone that is stopped, hung and slow, and tokens that end
+  PEOPLE     the usage scenarios with the clients that they have, and tokens that do not count
+  TROUBLE    a Keystone that is stopped, hung and slow, and tokens that end
 
-APELORA_TEST_KEYSTONE is the folder of a running tests/labs/keystone.sh, KEYSTONE_PYTHON its interpreter.
+Call `use_keystone` first. KEYSTONE_PYTHON is the interpreter of that Keystone.
 """
 import contextlib
 import json
@@ -19,19 +19,26 @@ import time
 import urllib.error
 import urllib.request
 
-from harness import APELORA, OLD, ROOT, Server, Work, clean_environment, equal, eventually, report
+from harness import APELORA, OLD, ROOT, Server, Work, clean_environment, equal, eventually
 
-LAB = pathlib.Path(os.environ['APELORA_TEST_KEYSTONE'])
+LAB = None
 SCRIPT = ROOT / 'tests/labs/keystone.sh'
 BIN = pathlib.Path(shutil.which('openstack') or sys.executable).parent
 HOME = ROOT / '.work' / 'clients-home'
-PERSONAS = json.loads((LAB / 'personas.json').read_text())
-PROJECTS = PERSONAS['projects']
+PERSONAS, PROJECTS = {}, {}
 NODE = 'myNode'
 PATH = f'/v1/nodes/{NODE}/maintenance'
 # The answer without a decision comes within this time, in seconds. Apelora gives it after 5; a busy machine is later. The
 # exact time is tested in simulated time.
 DECISION = 15
+
+
+def use_keystone(directory):
+    """Reads the personas of a running tests/labs/keystone.sh."""
+    global LAB
+    LAB = pathlib.Path(directory)
+    PERSONAS.update(json.loads((LAB / 'personas.json').read_text()))
+    PROJECTS.update(PERSONAS['projects'])
 
 
 def persona(name):
@@ -451,6 +458,3 @@ TROUBLE = [
     ('Keystone stopped, hung and slow', keystone_in_trouble),
     ('a token that was known before Keystone stopped', remembered_while_stopped),
 ]
-
-if __name__ == '__main__':
-    report({'people': PEOPLE, 'trouble': TROUBLE}[sys.argv[1]])

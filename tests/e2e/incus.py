@@ -1,29 +1,20 @@
 """A real three-member Incus cluster whose members fail: the worker ends them with proof, their instances run elsewhere, and
 no instance ever runs twice. The BMCs are simulated and really end the member; containers, cluster and moves are real.
-
-  incus.py VERSION [NAME ...]     VERSION is 6.0, 7.0, newest or lxd-5.0; without names every scenario; their names stand at their functions
 """
-import contextlib
-import os
-import queue
-import signal
-import sys
-import time
-
 from databases import Postgres, Sqlite
-from harness import ROOT, Work, apelora, equal, report
-from incus_cluster import FENCE_AFTER, LXD, OFFLINE_THRESHOLD, VERSIONS, Cluster, clean_up, end_at, ran_once
+from harness import Work, apelora, equal
+from incus_cluster import ran_once
 from incus_lab import Site
-from incus_layout import unmanaged_nic
-from incus_lxd import no_uptimes
-from incus_placement import ephemeral_and_backup, manual_member, placement_rules, recent_changes
+from fencing.incus.layout import unmanaged_nic
+from fencing.incus.lxd import no_uptimes
+from fencing.incus.placement import ephemeral_and_backup, manual_member, placement_rules, recent_changes
 from incus_scenarios import (ORDER, booting, cut, evacuated, exchanged, false_off, false_offline, frozen, gap,
                              hands_inside, killed, killed_sender, killed_worker, quorum_lost, returned, switched_on,
                              unguarded)
-from incus_silence import crash_in_move_back, failed_start, flaky_list, flapping, instance_in_error
-from incus_updates import blocked_survivors, daemon_restart
-from incus_witnesses import early_off, new_certificate, nothing_restarts
-from incus_work import planned_work
+from fencing.incus.silence import crash_in_move_back, failed_start, flaky_list, flapping, instance_in_error
+from fencing.incus.updates import blocked_survivors, daemon_restart
+from fencing.incus.witnesses import early_off, new_certificate, nothing_restarts
+from fencing.incus.work import planned_work
 
 
 def witness():
@@ -45,8 +36,6 @@ def witness():
 
 
 # What is run
-
-CLUSTERS = 4
 
 SCENARIOS = {  # the longest first
     'kill-worker-postgresql': killed_worker(Postgres, ORDER),
@@ -90,57 +79,11 @@ ON_LXD = ['kill-sender', 'daemon-restart', 'no-uptimes', 'exchanged', 'early-off
 ON_INCUS = [name for name in SCENARIOS if name != 'no-uptimes']
 
 
-def case(pool, name):
-    scenario = SCENARIOS[name]
-
-    def run():
-        cluster = pool.get()
-        try:
-            if not cluster.settings:
-                raise AssertionError('the cluster did not start')
-            with Work() as work:
-                database = getattr(scenario, 'engine', Sqlite)(work)
-                apelora('db', 'upgrade', '--database-url', database.url)
-                with Site(name, cluster, work, database, restricted=name in ('cut', 'freeze')) as site:
-                    scenario(site)
-                    site.nothing_ran_twice()
-                database.drop()
-        finally:
-            pool.put(cluster)
-    return f'{name}: {" ".join(scenario.__doc__.split())}', run
-
-
-def started(pool, cluster):
-    def run():
-        began = time.monotonic()
-        try:
-            cluster.start()
-            print(f'# {cluster.series}: version {cluster.version}, three members Online after {time.monotonic() - began:.1f} s; '
-                  f'offline threshold {OFFLINE_THRESHOLD} s, grace {FENCE_AFTER} s', flush=True)
-        finally:
-            pool.put(cluster)
-    return 'a real cluster of three members starts', run
-
-
-if __name__ == '__main__':
-    if len(sys.argv) < 2 or sys.argv[1] not in VERSIONS:
-        sys.exit(__doc__)
-    names = sys.argv[2:] or (ON_LXD if sys.argv[1] == LXD else ON_INCUS)
-    unknown = [name for name in names if name not in SCENARIOS]
-    if unknown:
-        sys.exit(f'no scenario {unknown[0]}; scenarios are: {", ".join(SCENARIOS)}')
-    os.chdir(ROOT)
-    # Beside other suites a busy machine makes healthy members silent for longer than the offline threshold.
-    with contextlib.suppress(PermissionError):
-        os.setpriority(os.PRIO_PROCESS, 0, -3)
-    clean_up()
-    # Most of the time is spent waiting: several clusters run side by side.
-    labs = [Cluster(sys.argv[1]) for _ in range(min(CLUSTERS, len(names)))]
-    end_at(labs, signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-    ready = queue.SimpleQueue()
-    try:
-        report([('the witness is judged', witness)] + [started(ready, lab) for lab in labs]
-               + [case(ready, name) for name in names], at_once=len(labs))
-    finally:
-        for lab in labs:
-            lab.end()
+def play(cluster, name, engine):
+    with Work() as work:
+        database = engine(work)
+        apelora('db', 'upgrade', '--database-url', database.url)
+        with Site(name, cluster, work, database, restricted=name in ('cut', 'freeze')) as site:
+            SCENARIOS[name](site)
+            site.nothing_ran_twice()
+        database.drop()

@@ -1,15 +1,11 @@
 """Requests that schemathesis makes from /openapi.json, valid and invalid ones, against `apelora demo`.
 
-  openapi.py OPTION...   options of `schemathesis run`
-
 No answer may be a server error. Status, media type and body must be those that the document names.
 """
-import pathlib
 import subprocess
-import sys
 
 from demo import Demo
-from harness import Work, report
+from harness import ROOT, Work
 
 CHECKS = 'not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance'
 
@@ -30,20 +26,16 @@ def configuration(demo):
     return '\n'.join(lines)
 
 
-def document():
+def document(*options):
     with Work() as folder, Demo() as demo:
         settings = folder / 'schemathesis.toml'
         settings.write_text(configuration(demo))
-        program = pathlib.Path(sys.executable).with_name('schemathesis')
+        program = ROOT / '.work/venv-openapi/bin/schemathesis'
         done = subprocess.run([program, '--config-file', settings, 'run', f'{demo.url}/openapi.json', '--checks', CHECKS,
                                # The server would connect to the addresses that schemathesis makes up.
                                '--exclude-operation-id', 'AddTarget',
-                               '--no-color', '--warnings', 'off', *sys.argv[1:]],
+                               '--no-color', '--warnings', 'off', *options],
                               cwd=folder, text=True, stdin=subprocess.DEVNULL, capture_output=True, check=False)
         if done.returncode != 0:
             raise AssertionError(done.stdout + done.stderr)
         print('\n'.join(f'# {line}' for line in done.stdout.splitlines()[-12:]))
-
-
-if __name__ == '__main__':
-    report([('every answer is one that /openapi.json names', document)])

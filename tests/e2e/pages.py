@@ -13,8 +13,8 @@ from playwright.sync_api import expect
 
 from browser import PHONE, Browser, is_fit, looks_good, tab_to
 from demo import Demo
-from harness import ROOT, Api, equal, eventually, report
-from pages_clusters import large_cluster, small_cluster
+from harness import ROOT, Api, equal, eventually
+from web.clusters import large_cluster, small_cluster
 
 SHOTS = ROOT / '.work' / 'pages'
 PAGES = {'servers': '/ui/', 'server': '/ui/servers/s1', 'instances': '/ui/instances', 'holds': '/ui/holds',
@@ -413,12 +413,9 @@ def another_site():
         equal(demo.api().must(200, 'GET', '/apelora/v1/maintenance').json, holds, 'the holds')
 
 
-if __name__ == '__main__':
-    SHOTS.mkdir(parents=True, exist_ok=True)
-    # Failures take a while, in which little is computed.
-    report([('a failure, watched to its end', failure), ('every page, light, dark and at phone width', every_page),
-            ('three servers, messages and the switch', small_cluster), ('two of 50 servers fail', large_cluster),
-            ('the lock that stops a countdown', countdown), ('a planned reboot', planned_reboot),
-            ('what a person changes', changes), ('the keyboard alone', keyboard),
-            ('many holds', many_holds), ('times in the zone of the browser', local_times),
-            ('the manual and its search', manual), ('a web page of another site', another_site)], at_once=2)
+CASES = [('a failure, watched to its end', failure), ('every page, light, dark and at phone width', every_page),
+         ('three servers, messages and the switch', small_cluster), ('two of 50 servers fail', large_cluster),
+         ('the lock that stops a countdown', countdown), ('a planned reboot', planned_reboot),
+         ('what a person changes', changes), ('the keyboard alone', keyboard),
+         ('many holds', many_holds), ('times in the zone of the browser', local_times),
+         ('the manual and its search', manual), ('a web page of another site', another_site)]

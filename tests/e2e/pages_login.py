@@ -5,7 +5,7 @@ It needs what identity.py needs, and Chromium.
 from playwright.sync_api import expect
 
 from browser import PHONE, Browser, looks_good
-from harness import ROOT, equal, report
+from harness import ROOT, equal
 from identity import NODE, People, keystone, persona
 
 SHOTS = ROOT / '.work' / 'pages'
@@ -83,6 +83,4 @@ def a_lessee():
         equal([text for text in without_status(page) if '403' not in text], [], 'complaints')
 
 
-if __name__ == '__main__':
-    SHOTS.mkdir(parents=True, exist_ok=True)
-    report([('an operator logs in and out', an_operator), ('a lessee logs in', a_lessee)])
+CASES = [('an operator logs in and out', an_operator), ('a lessee logs in', a_lessee)]

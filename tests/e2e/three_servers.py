@@ -1,11 +1,11 @@
-"""Three hosts that look after each other, with what can fail: docs/three-servers.md.
+"""Three hosts that look after each other, with what can fail: docs/three-servers.md. The scenarios are:
 
-  three_servers.py short | long      the two forms of the suite, on Galera
-  three_servers.py changes           only the cases in which hosts leave and join
-  three_servers.py galera ROUNDS     the leading host loses its power
-  three_servers.py single ROUNDS     the same with one MariaDB, on a host that does not fail
-  three_servers.py postgres ROUNDS   the host with the leader and the PostgreSQL primary is cut off or loses its power, in turn
-  three_servers.py random MINUTES    random faults under load, on Galera
+  short | long      the two forms of the suite, on Galera
+  changes           only the cases in which hosts leave and join
+  galera ROUNDS     the leading host loses its power
+  single ROUNDS     the same with one MariaDB, on a host that does not fail
+  postgres ROUNDS   the host with the leader and the PostgreSQL primary is cut off or loses its power, in turn
+  random MINUTES    random faults under load, on Galera
 """
 import collections
 import concurrent.futures
@@ -13,16 +13,13 @@ import contextlib
 import gzip
 import itertools
 import json
-import os
 import random
 import re
-import signal
 import statistics
-import sys
 import time
 
-import three_changes
-from harness import equal, eventually, report
+from database import three_changes
+from harness import equal, eventually
 from three_databases import PostgresLab, SingleDatabaseLab
 from three_hosts import ANSWER_SECONDS, HOSTS, Lab, Leases, Load, NoDatabase, poll
 from three_watchdog import check_decisions
@@ -592,7 +589,7 @@ def cases(scenario, count):
             yield f'random faults for {count} minutes', lambda: random_faults(count)
     yield 'no epoch had two leaders', leases_end
     if scenario in ('long', 'changes'):
-        yield from three_changes.cases(LAB)
+        yield from ((name, lambda case=case: case(LAB)) for name, case in three_changes.CASES)
 
 
 def needs_hosts(case):
@@ -608,25 +605,6 @@ def needs_hosts(case):
     return checked
 
 
-def main(scenario, count=1):
+def steps(scenario, count=1):
     first, *others = cases(scenario, int(count))
-    report([first, *((name, needs_hosts(case)) for name, case in others)])
-
-
-def interrupt(*_):
-    """Removes the hosts without waiting for the running case, which may take minutes."""
-    if not LAB.is_ending:
-        LAB.end()
-        os._exit(130)
-
-
-if __name__ == '__main__':
-    if len(sys.argv) < 2 or sys.argv[1] not in LABS:
-        sys.exit(__doc__)
-    LAB = LABS[sys.argv[1]](sys.argv[1])
-    signal.signal(signal.SIGTERM, interrupt)
-    signal.signal(signal.SIGINT, interrupt)
-    try:
-        main(*sys.argv[1:])
-    finally:
-        LAB.end()
+    return [first, *((name, needs_hosts(case)) for name, case in others)]

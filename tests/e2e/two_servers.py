@@ -5,8 +5,8 @@ import subprocess
 import threading
 import time
 
-from databases import MariaDb, Postgres, disagreements
-from harness import APELORA, Server, Work, apelora, clean_environment, equal, eventually, report
+from databases import disagreements
+from harness import APELORA, Server, apelora, clean_environment, equal, eventually
 from load import OwnNode, Worker
 
 PARALLEL, ROUNDS = 64, 5
@@ -152,20 +152,8 @@ def database_restart(database, work):
     both(database, work, play)
 
 
-def cases():
-    for engine in (Postgres, MariaDb):
-        for title, play in (('64 identical adds over two servers', identical_adds),
-                            ('everybody changes one node over two servers', one_node_by_all),
-                            ('two upgrades at once', two_upgrades),
-                            ('two backfills at once', two_backfills),
-                            ('the database goes away under load and returns', database_restart)):
-            def case(engine=engine, play=play):
-                with Work() as work:
-                    database = engine(work)
-                    play(database, work)
-                    database.drop()
-            yield f'{engine.name}: {title}', case
-
-
-if __name__ == '__main__':
-    report(list(cases()))
+CASES = [('64 identical adds over two servers', identical_adds),
+         ('everybody changes one node over two servers', one_node_by_all),
+         ('two upgrades at once', two_upgrades),
+         ('two backfills at once', two_backfills),
+         ('the database goes away under load and returns', database_restart)]

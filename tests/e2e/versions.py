@@ -7,15 +7,13 @@ start of an interpreter takes.
 import contextlib
 import io
 import json
-import os
-import pathlib
 import threading
 import time
 
 from ironicclient import shell
 
 from databases import Sqlite
-from harness import ROOT, Server, Work, equal, report
+from harness import ROOT, Server, Work, equal
 
 HOME = ROOT / '.work' / 'clients-home'
 # What the command makes of a 406.
@@ -197,9 +195,4 @@ def held_by_another_service():
         equal(command.data('node', 'show', uuid)['maintenance_reason'], 'waited')
 
 
-if __name__ == '__main__':
-    pathlib.Path(HOME).mkdir(parents=True, exist_ok=True)
-    for name in [name for name in os.environ if name.startswith('OS_')]:
-        del os.environ[name]
-    os.environ.update(HOME=str(HOME), XDG_CACHE_HOME=str(HOME))
-    report([life(version) for version in VERSIONS] + [('a node that another service holds', held_by_another_service)])
+CASES = [life(version) for version in VERSIONS] + [('a node that another service holds', held_by_another_service)]

@@ -1,31 +1,14 @@
 #!/usr/bin/env bash
-# The Debian package in a clean Debian: installed, looked at, run and removed; reports as the Test Anything Protocol has it.
+# The Debian package in a clean Debian: installed, looked at, run and removed. Each call runs one step of
+# tests/e2e/install/test_package.py.
 #
-#   check.sh PACKAGE.deb FOLDER 12|13
+#   check.sh PACKAGE.deb FOLDER 12|13 FUNCTION [ARGUMENT...]
 #
-# FOLDER must be empty or missing; the clean system is made in FOLDER/root, from the mirror that this host's apt uses. Needs
+# The first step makes the clean system in FOLDER/root, from the mirror that this host's apt uses. Needs
 # root and debootstrap. Nothing stays mounted: every command inside has a mount namespace of its own.
-# shellcheck disable=SC2317 # functions are called through report
 set -uo pipefail
 package=$(realpath "$1") work=$2 root=$2/root debian=$3 here=$(cd "$(dirname "$0")" && pwd)
 mkdir -p "$work"
-
-count=0 failed=0
-# report NAME COMMAND...
-report() {
-  local name=$1 said began
-  shift
-  count=$((count + 1))
-  began=$SECONDS
-  if said=$("$@" 2>&1); then
-    echo "ok $count - $name"
-  else
-    echo "not ok $count - $name"
-    tail -n 40 <<<"$said" | sed 's/^/# /'
-    failed=1
-  fi
-  [[ $((SECONDS - began)) -lt 10 ]] || echo "# took $((SECONDS - began)) s"
-}
 
 # inside COMMAND...: in the clean system. Becomes the command, so that its process id is the command's.
 inside() {
@@ -135,7 +118,7 @@ upgrade_makes_the_schema() {
 # The system, booted with its own systemd, so that the units run with everything that stands in them.
 booted() { "$here/boot.sh" run "$root" "$@"; }
 boots() { "$here/boot.sh" start "$root"; }
-trap '"$here/boot.sh" stop "$root"' EXIT
+remove_system() { "$here/boot.sh" stop "$root"; rm -rf "$work"; }
 
 # journal UNIT WORDS: waits until the unit has said this.
 journal() {
@@ -323,33 +306,4 @@ removal_is_refused_until_the_member_is_free() {
   booted dpkg --purge apelora && [[ ! -e $root/var/lib/apelora-lease && ! -e $root/etc/apelora/network-lease.json ]]
 }
 
-report "a clean Debian $debian is made" clean_system
-report "the package installs with what it needs" installs
-report "Ubuntu 22.04 meets its dependencies" ubuntu_meets_its_dependencies
-report "its files belong to whom they should" files_belong_to_whom_they_should
-report "the installation enables only units that wait for a shutdown or a roster" only_idle_units_are_enabled
-report "the units are sound" verifies
-report "the server's unit passes the security review" reviewed 0 15
-report "the worker's unit passes the security review" reviewed 1 16
-report "manual pages and completions are there" manual_and_completions
-report "the alert rules and the dashboard are there" monitoring_files_are_installed
-report "the links of the changelog lead to the manual" changelog_links_resolve
-report "apelora db upgrade makes the schema" upgrade_makes_the_schema
-report "the system boots" boots
-report "the first page of docs/install.md holds word by word" first_page_holds
-report "the server runs as its user" server_runs_as_its_user
-report "the worker leads on the same database" worker_leads_on_the_same_database
-report "the worker alone has the passwords of BMCs" only_the_worker_has_the_passwords
-report "root checks a BMC with the installed settings" check_of_a_bmc_finds_the_password
-report "a BMC is checked as the worker's user" check_of_a_bmc_runs_as_the_worker
-report "a worker that was killed comes back" a_killed_worker_comes_back
-report "a wrong setting ends it for good" a_wrong_setting_is_not_tried_again
-report "both end in good order" stops_in_good_order
-report "removal and purge stop the server and leave the database" removal_leaves_the_database
-report "a new installation goes on with it" the_database_is_found_again
-report "a shutdown takes the lock, and a restart of the unit does not" only_a_shutdown_takes_the_lock
-report "the network lease runs nothing until it is switched on" the_lease_sleeps_until_it_is_switched_on
-report "a roster starts it, and Incus waits beyond its start timeout" a_roster_starts_the_lease_and_incus_waits
-report "the package is removed only when the member does not need its agent" removal_is_refused_until_the_member_is_free
-echo "1..$count"
-exit "$failed"
+"${@:4}"

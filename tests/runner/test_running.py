@@ -3,6 +3,7 @@
 import os
 import re
 import subprocess
+import sys
 
 import pytest
 from checkout import Checkout, tracked_files
@@ -53,7 +54,7 @@ def test_a_run_goes_on_after_a_failure_and_ends_with_the_time_of_each_suite(site
     said = site.test("--ci", code=1).stdout
     assert "which do not run: slow" in said and "failed: one: it" in said
     table = said.partition("the time of each suite")[2]
-    assert set(re.findall(r"(?:\d+:\d\d +){3}(\S+)", table)) == {"test-programs", "one", "two", "three"}
+    assert set(re.findall(r"(?:\d+:\d\d +){2}(\S+)", table)) == {"test-programs", "one", "two", "three"}
     assert said.endswith("totals: 3 passed, 1 failed, 0 skipped\n")
 
 
@@ -93,6 +94,36 @@ def test_a_skip_without_an_allowed_reason_fails(site):
     site.suite("one standalone", 'result skipped a "no time"; result skipped b "real hardware not given"')
     said = site.test("one", code=1).stdout
     assert "failed: a: could not run: no time" in said and said.endswith("1 passed, 1 failed, 1 skipped\n")
+
+
+def test_the_results_of_pytest_are_counted(site):
+    site.append(
+        "test_some.py",
+        """import pytest
+def test_passes(): print("<testcase name='printed'>")
+def test_fails(): assert 1 + 1 == 3
+def test_breaks(no_such_fixture): pass
+def test_skips(): pytest.skip("real hardware not given")
+def test_hides(): pytest.skip("no time")
+""",
+    )
+    site.append("scripts/suites/one", f"run() {{ PYTHON={sys.executable} pytest test_some.py; }}\n")
+    said = site.test("one", code=1).stdout
+    assert "assert (1 + 1) == 3" in said and "failed: test_some test_hides: could not run: no time" in said
+    # One of those that passed is the build.
+    assert said.endswith("totals: 2 passed, 3 failed, 1 skipped\n")
+
+
+def test_a_selection_without_tests_fails(site):
+    site.append("test_some.py", "def test_passes(): pass\n")
+    site.append("scripts/suites/one", f"run() {{ PYTHON={sys.executable} pytest test_some.py -k typo; }}\n")
+    assert "failed: suite one: pytest ran no test" in site.test("one", code=1).stdout
+
+
+def test_prepare_installs_and_builds_but_runs_no_test(site):
+    site.suite("one", more="needs() { echo installed >>events; }")
+    site.test("--prepare", "one")
+    assert site.events() == ["+programs", "-programs", "installed"]
 
 
 def test_nothing_runs_after_a_failed_build(site):

@@ -14,6 +14,7 @@ import identity
 
 @pytest.fixture(scope="module")
 def people():
+    identity.use_keystone(os.environ["APELORA_TEST_KEYSTONE"])
     with identity.People() as people:
         yield people
 

@@ -1,6 +1,6 @@
 """The lab's two networks, and the namespaces that hold one lab."""
 
-import pathlib
+import os
 import sys
 
 from .host import run
@@ -23,14 +23,15 @@ def tap(member: str, network: str) -> str:
     return f"{network}-{member}"
 
 
-def isolated(script: pathlib.Path, *arguments: object) -> list[str]:
-    """The command that runs a Python script as process 1 of new network, mount and process namespaces.
+def isolated(module: str, *arguments: object) -> list[str]:
+    """The command that runs a Python module as process 1 of new network, mount and process namespaces.
 
-    The network has no way out. The kernel ends all processes, links and mounts of the lab when the script ends, or the
+    The network has no way out. The kernel ends all processes, links and mounts of the lab when the module ends, or the
     thread that started it.
     """
     unshare = ("unshare", "--net", "--pid", "--mount-proc", "--kill-child")
-    return ["setpriv", "--pdeathsig=KILL", *unshare, sys.executable, str(script), *map(str, arguments)]
+    python = ("env", f"PYTHONPATH={os.pathsep.join(sys.path)}", sys.executable, "-m", module)
+    return ["setpriv", "--pdeathsig=KILL", *unshare, *python, *map(str, arguments)]
 
 
 def create() -> None:

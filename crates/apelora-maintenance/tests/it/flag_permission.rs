@@ -1,4 +1,4 @@
-//! Tests which requests need the maintenance flag. The real Ironic answers the same in tests/e2e/ironic_gate.py.
+//! Tests which requests need the maintenance flag. The real Ironic answers the same in tests/e2e/api/ironic/test_gate.py.
 
 use apelora_maintenance::flag_permission::{Request, is_only_held};
 use serde_json::{Value, json};

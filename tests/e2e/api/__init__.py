@@ -1,0 +1,1 @@
+"""The Bare Metal API, with the official clients and a real Keystone."""

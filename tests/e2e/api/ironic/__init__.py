@@ -1,0 +1,1 @@
+"""Holds beside a real Ironic, through the gateway and through the plugin."""

@@ -1,0 +1,1 @@
+"""Crashes, failovers and replication of the database."""

@@ -1,0 +1,1 @@
+"""Fencing and failover on real Incus clusters."""

@@ -1,0 +1,1 @@
+"""The labs of benches/recovery and benches/worker."""

@@ -1,0 +1,1 @@
+"""Three Incus members in network namespaces, with simulated BMCs."""

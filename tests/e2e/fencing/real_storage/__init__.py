@@ -1,0 +1,1 @@
+"""Three emulated Incus members on clustered LVM."""

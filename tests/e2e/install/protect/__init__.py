@@ -1,0 +1,1 @@
+"""The package on hosts with a real systemd and Incus."""

@@ -1,0 +1,1 @@
+"""The shared configuration, on hosts without systemd."""

@@ -1,0 +1,1 @@
+"""The network lease with real Ceph and real kernels."""

@@ -1,0 +1,1 @@
+"""Notifications, alert rules and the dashboard."""
