@@ -1,31 +1,35 @@
-"""Chooses the suites for `scripts/test --changed [BASE]`.
+"""Selects the short suites for `scripts/test --changed [BASE]`, by groups.toml and by cargo's dependency graph.
 
-The standard error gets the choice with its reasons. The standard output gets one line SUITE<tab>FORM<tab>ARGUMENT for
-each argument of a chosen suite.
+The standard error gets the selection with its reasons. The standard output gets one line SUITE<tab>FORM<tab>ARGUMENT
+for each argument of a selected suite.
 """
 
+import fnmatch
+import json
+import pathlib
 import re
 import subprocess
 import sys
 import tomllib
-from collections.abc import Iterable, Mapping
-from typing import NamedTuple, NoReturn
+from collections.abc import Iterable
+from typing import NoReturn
 
-from inputs import Effect, Inputs
-from sources import PROGRAM, ROOT
-
-
-class Choice(NamedTuple):
-    suite: str
-    form: str
-    arguments: list[str]
-    # The changed files that ask for it.
-    causes: list[str]
-
-
-def git(*arguments: str) -> str | None:
-    done = subprocess.run(["git", *arguments], cwd=ROOT, capture_output=True, text=True, errors="replace", check=False)
-    return done.stdout if done.returncode == 0 else None
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+GROUPS = tomllib.loads((ROOT / "scripts/lib/groups.toml").read_text())
+# The text of each suite that has a short form, without the two builds.
+SUITES = {
+    file.name: text
+    for file in sorted((ROOT / "scripts/suites").iterdir())
+    if re.search(r"(?m)^(ci|run)\(\)", text := file.read_text()) and not file.name.endswith("programs")
+}
+# These are selected by the type of a file, whatever its group.
+CHECKS = {
+    "doc-tests": ["crates/apelora-*/src/"],
+    "licences": ["crates/*/Cargo.toml"],
+    "lint-rust": ["crates/"],
+    "lint-scripts": ["*.py", "*.sh", "benches/", "clients/", "packaging/", "scripts/", "tests/labs/"],
+    "runner": ["crates/*/Cargo.toml"],
+}
 
 
 def refuse(message: str) -> NoReturn:
@@ -33,106 +37,91 @@ def refuse(message: str) -> NoReturn:
     sys.exit(2)
 
 
-def find_base(name: str | None) -> str:
-    """The last commit that HEAD shares with it, so that newer work on another branch does not count."""
-    if name is None:
-        name = "@{upstream}" if git("rev-parse", "@{upstream}") else "HEAD"
-    commit = git("merge-base", "HEAD", name)
-    if not commit:
-        refuse(f"git knows no commit {name} that shares a history with HEAD; name one, as in: --changed HEAD~3")
-    return commit.strip()
+def output(*command: str, failure: str) -> str:
+    done = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, errors="replace", check=False)
+    return done.stdout if done.returncode == 0 else refuse(failure)
 
 
-def changed_files(base: str) -> list[str]:
-    """A renamed file counts with both names."""
-    differing = git("diff", "--name-only", "--no-renames", "-z", base, "--")
-    new = git("ls-files", "--others", "--exclude-standard", "-z")
-    if differing is None or new is None:
-        refuse("git cannot list the changed files; see what `git status` says")
-    return sorted({*differing.split("\0"), *new.split("\0")} - {""})
-
-
-def is_help_text(path: str, base: str) -> bool:
-    """Whether only doc comments of the command line's definition have changed."""
-    if not re.match(rf"crates/{PROGRAM}/src/cli(/|\.rs)", path):
-        return False
-    diff = git("diff", "--no-ext-diff", "--no-color", "--unified=0", base, "--", path) or ""
-    lines = re.findall(r"^[-+](.*)", diff.partition("\n@@")[2], re.MULTILINE)
-    return bool(lines) and all(line.lstrip().startswith("///") for line in lines)
-
-
-def has_form(suite: str, form: str) -> bool:
-    return f"\n{form}()" in "\n" + (ROOT / "scripts/suites" / suite).read_text()
-
-
-def rust_arguments(effects: list[Effect]) -> list[str]:
-    """The tests of the edited crates come first, because they build soonest and are the most likely to fail."""
-    tests = {test for effect in effects for test in effect.rust_tests}
-    tests -= {test for test in tests if " " in test and test.partition(" ")[0] in tests}
-    edited = tests & {effect.crate for effect in effects}
-    return [*sorted(edited), *(["then"] if edited and tests - edited else []), *sorted(tests - edited)]
-
-
-def choose(suite: str, effects: Mapping[str, Effect]) -> Choice | None:
-    """The form is `long` for a suite that has no other. That one is only named."""
-    whole = [path for path, effect in effects.items() if effect.is_everything or suite in effect.suites]
-    played = [path for path, effect in effects.items() if suite in effect.players and (ROOT / path).exists()]
-    if whole:
-        form = next((form for form in ("ci", "run", "long") if has_form(suite, form)), None)
-        return Choice(suite, form or refuse(f"no line of scripts/suites/{suite} begins with run()"), [], whole)
-    if short := [path for path, effect in effects.items() if suite in effect.short_suites]:
-        return Choice(suite, "run", [], short)
-    if played:
-        return Choice(suite, "run_files", [str(ROOT / path) for path in played], played)
-    if suite == "rust" and (causes := [path for path, effect in effects.items() if effect.rust_tests]):
-        return Choice(suite, "run_tests", rust_arguments(list(effects.values())), causes)
-    return None
-
-
-def short_list(paths: list[str]) -> str:
-    return ", ".join(paths[:2]) + (f" and {len(paths) - 2} more" if len(paths) > 2 else "")
-
-
-def explain(base: str, effects: Mapping[str, Effect], choices: list[Choice], inputs: Inputs) -> Iterable[str]:
-    count = "1 file differs" if len(effects) == 1 else f"{len(effects)} files differ"
-    yield f"{count} from {(git('log', '-1', '--format=%h (%s)', base) or base).strip()}."
-    if unknown := [path for path, effect in effects.items() if not effect.is_known]:
-        yield f"Everything runs, because scripts/lib/inputs.toml does not name {short_list(unknown)}."
-        yield "Name such a file there, or let git ignore it."
-    running = [choice for choice in choices if choice.form != "long"]
-    yield "These suites run, because of these files:" if running else "No suite needs to run."
-    for choice in running:
-        yield f"  {choice.suite:<16} {short_list(choice.causes)}"
-        if choice.form == "run_tests":
-            yield f"  {'':<16} tests: {', '.join(choice.arguments).replace(', then,', '; then')}"
-    long = [choice.suite for choice in choices if choice.form != "run_files" and has_form(choice.suite, "long")]
-    commands = [f"scripts/test --full {' '.join(long)}"] if long else []
-    commands += [suite.also for choice in choices if (suite := inputs.suites.get(choice.suite)) and suite.also]
-    if commands:
-        yield "The change also touches these long forms, which do not run now:"
-        yield from (f"  {command}" for command in commands)
-
-
-def main(name: str | None = None) -> None:
-    base = find_base(name)
-    paths = changed_files(base)
-    if not paths and name is None:
+def changed_files(name: str | None) -> list[str]:
+    """Compares with the last commit that HEAD shares with `name`. A renamed file counts with both names."""
+    upstream = subprocess.run(["git", "rev-parse", "@{upstream}"], cwd=ROOT, capture_output=True, check=False)
+    base = name or ("@{upstream}" if upstream.returncode == 0 else "HEAD")
+    failure = f"git knows no commit {base} that shares a history with HEAD; name one, as in: --changed HEAD~3"
+    listed = output("git", "diff", "--name-only", "--no-renames", "-z", "--merge-base", base, "--", failure=failure)
+    listed += output("git", "ls-files", "--others", "--exclude-standard", "-z", failure="git cannot list new files")
+    if not listed and name is None:
         refuse("no file has changed; name the commit before your work, as in: --changed HEAD~3")
-    try:
-        inputs = Inputs()
-    except subprocess.CalledProcessError:
-        refuse("cargo cannot read the workspace; see above")
-    except (tomllib.TOMLDecodeError, TypeError) as error:
-        refuse(f"scripts/lib/inputs.toml is not valid: {error}")
-    effects = {path: inputs.effect(path, is_help_text(path, base)) for path in paths}
-    # From the folder, so that a new suite runs before inputs.toml names it.
-    suites = sorted(file.name for file in (ROOT / "scripts/suites").iterdir() if not inputs.is_build(file.name))
-    choices = [choice for suite in suites if (choice := choose(suite, effects))]
-    print("\n".join(explain(base, effects, choices, inputs)), file=sys.stderr)
-    for choice in choices:
-        if choice.form != "long":
-            for argument in choice.arguments or [""]:
-                print(choice.suite, choice.form, argument, sep="\t")
+    return sorted(set(listed.split("\0")) - {""})
+
+
+def matches(path: str, patterns: Iterable[str]) -> bool:
+    return any(fnmatch.fnmatchcase(path, f"{pattern}*" if pattern.endswith("/") else pattern) for pattern in patterns)
+
+
+def crate_name(short: str) -> str:
+    return short if short.partition(" ")[0] == "apelora" else f"apelora-{short}"
+
+
+class Workspace:
+    def __init__(self) -> None:
+        command = ["cargo", "metadata", "--format-version", "1", "--no-deps", "--offline"]
+        packages = json.loads(output(*command, failure="cargo cannot read the workspace; see above"))["packages"]
+        self.uses = {package["name"]: package["dependencies"] for package in packages}
+
+    def users(self, crate: str, kind: str | None) -> set[str]:
+        """The crates that depend directly on this one. The kind is "dev" for tests, and None for libraries."""
+        return {
+            user for user, used in self.uses.items() if any((it["name"], it["kind"]) == (crate, kind) for it in used)
+        }
+
+    def tests_built_from(self, crate: str) -> set[str]:
+        return {crate, *self.users(crate, "dev")}.union(*map(self.tests_built_from, self.users(crate, None)))
+
+    def groups(self, crate: str) -> set[str]:
+        named = {name for name, group in GROUPS.items() if crate in map(crate_name, group.get("crates", []))}
+        return named or set().union(*map(self.groups, self.users(crate, None) | self.users(crate, "dev") - {crate}))
+
+
+def select(paths: list[str], workspace: Workspace) -> dict[str, tuple[str, list[str]]]:
+    """Returns the form and the arguments of each selected suite, and prints the reasons."""
+    suites: set[str] = set()
+    tests: set[str] = set()
+    edited: set[str] = set()
+    for path in paths:
+        groups = {name for name, group in GROUPS.items() if matches(path, group["paths"])}
+        crate = next((crate for crate in workspace.uses if path.startswith(f"crates/{crate}/")), None)
+        if crate and re.search(r"/(tests|benches)/|[/_]tests\.rs$", path):
+            # Its ignored tests are run by the suites that name the crate.
+            suites |= {name for name, text in SUITES.items() if re.search(rf"cargo_tests (\S+,)?{crate}[, ]", text)}
+        elif crate:
+            groups |= workspace.groups(crate)
+            tests |= workspace.tests_built_from(crate)
+        elif not groups:
+            suites |= SUITES.keys()
+        if crate:
+            edited.add(crate)
+        suites |= {name for name in SUITES if matches(path, [f"scripts/suites/{name}", *CHECKS.get(name, [])])}
+        for name in groups:
+            suites.update(GROUPS[name].get("suites", []))
+            tests.update(map(crate_name, GROUPS[name].get("rust_tests", [])))
+        print(
+            f"{path}: {', '.join(sorted(groups)) or crate or 'in no group, so all short suites run'}", file=sys.stderr
+        )
+
+    selected: dict[str, tuple[str, list[str]]] = {}
+    if tests | edited:
+        # The tests of the edited crates come first, because they build soonest and are the most likely to fail.
+        others = sorted(test for test in tests - edited if " " not in test or test.split()[0] not in tests | edited)
+        selected["rust"] = "run_tests", [*sorted(edited), *(["then"] if edited and others else []), *others]
+    return selected | {name: ("ci" if "\nci()" in SUITES[name] else "run", []) for name in sorted(suites)}
+
+
+def main(base: str | None = None) -> None:
+    selected = select(changed_files(base), Workspace())
+    print(f"Selected: {' '.join(selected) or 'no suite'}", file=sys.stderr)
+    for suite, (form, arguments) in selected.items():
+        for argument in arguments or [""]:
+            print(suite, form, argument, sep="\t")
 
 
 if __name__ == "__main__":

@@ -27,15 +27,14 @@ def chosen(checkout, *arguments):
 def test_a_page_of_the_manual_runs_only_the_tests_that_read_it(checkout):
     checkout.append("docs/holds.md")
     suites = chosen(checkout, "--changed")
-    assert list(suites) == ["rust", "runner"] and "apelora documents::" in suites["rust"]
+    assert list(suites) == ["rust"] and "apelora documents::" in suites["rust"]
     assert "apelora-store" not in suites["rust"]
 
 
 def test_a_page_that_a_lab_follows_runs_that_lab(checkout):
     checkout.append("docs/protect.md")
     assert chosen(checkout, "--changed")["protect"] == "ci"
-    said = checkout.test("--list", "--changed").stderr
-    assert "protect          docs/protect.md" in said and "scripts/test --full protect" in said
+    assert "docs/protect.md: documents, installer" in checkout.test("--list", "--changed").stderr
 
 
 def test_a_guard_runs_its_own_crate_first_and_then_all_that_is_built_from_it(checkout):
@@ -45,59 +44,43 @@ def test_a_guard_runs_its_own_crate_first_and_then_all_that_is_built_from_it(che
     assert "apelora-worker" in suites["rust"] and "apelora-policy" not in suites["rust"]
     assert {"simulation", "nights", "incus", "protect", "lint-rust"} <= suites.keys()
     assert "real-storage" not in suites
-    said = checkout.test("--list", "--changed").stderr
-    assert " real-storage " in said and "scripts/mutate-guards" in said
 
 
-def test_a_crate_of_the_worker_runs_no_suite_of_ironic(checkout):
+def test_the_login_page_runs_no_fencing_lab(checkout):
+    checkout.append("crates/apelora-pages/src/login.rs")
+    interface = {"alerts", "dashboard", "keystone", "notify", "pages"}
+    assert chosen(checkout, "--changed").keys() == {"doc-tests", "lint-rust", "rust", *interface}
+
+
+def test_a_crate_without_a_group_has_the_groups_of_its_users(checkout):
     checkout.append("crates/apelora-ipmi/src/lib.rs")
     suites = chosen(checkout, "--changed")
-    assert "ipmi" in suites and not {"beside-ironic", "clients", "tempest", "simulation"} & suites.keys()
+    assert "ipmi" in suites and not {"beside-ironic", "clients", "tempest"} & suites.keys()
 
 
-def test_a_rust_test_runs_only_its_crate(checkout):
+def test_a_rust_test_runs_only_its_crate_and_the_suites_of_its_ignored_tests(checkout):
     checkout.append("crates/apelora-fencing/tests/it/guards.rs")
-    assert chosen(checkout, "--changed") == {"lint-rust": "run", "rust": "run_tests: apelora-fencing", "runner": "run"}
+    assert chosen(checkout, "--changed") == {"lint-rust": "run", "rust": "run_tests: apelora-fencing"}
+    checkout.append("crates/apelora-maas/tests/new.rs")
+    assert chosen(checkout, "--changed").keys() == {"lint-rust", "maas", "replay", "rust"}
 
 
-def test_a_command_runs_the_suites_that_call_it_or_a_command_that_uses_it(checkout):
-    checkout.append("crates/apelora/src/commands/availability.rs")
-    assert chosen(checkout, "--changed").keys() == {"lint-rust", "released", "runner", "rust", "without-demo"}
-    checkout.append("crates/apelora/src/commands/maintenance_add.rs")
-    assert "beside-ironic" in chosen(checkout, "--changed")
+def test_an_end_to_end_test_runs_its_group(checkout):
+    checkout.append("tests/e2e/lease/valve/sender.py")
+    assert chosen(checkout, "--changed").keys() == {"lint-scripts", "protect", "simulation", "valve"}
 
 
-def test_the_hosts_crate_runs_the_suites_of_every_command(checkout):
-    checkout.append("crates/apelora-host/src/config/server.rs")
-    suites = chosen(checkout, "--changed")
-    assert {"beside-ironic", "protect", "sharing"} <= suites.keys() and "simulation" not in suites
-
-
-def test_help_text_runs_no_lab_but_an_argument_does(checkout):
-    checkout.append("crates/apelora/src/cli/status.rs", "/// Other words\n")
-    assert chosen(checkout, "--changed").keys() == {"lint-rust", "released", "runner", "rust", "without-demo"}
-    checkout.append("crates/apelora/src/cli/status.rs", "struct Other;\n")
-    assert {"nights", "protect"} <= chosen(checkout, "--changed").keys()
-
-
-def test_a_python_module_runs_the_suites_that_import_it(checkout):
-    checkout.append("tests/e2e/valve_sender.py")
-    assert chosen(checkout, "--changed").keys() == {"lint-scripts", "runner", "valve"}
-
-
-def test_a_night_is_played_alone_unless_its_player_has_changed(checkout):
+def test_a_scenario_runs_both_players(checkout):
     checkout.append("tests/nights/gap.txt")
-    assert chosen(checkout, "--changed")["nights"] == f"run_files: {checkout.folder}/tests/nights/gap.txt"
-    assert chosen(checkout, "--changed")["simulation"] == "run"
-    checkout.append("crates/apelora/tests/it/nights/play.rs")
-    assert chosen(checkout, "--changed")["nights"] == "run"
+    assert chosen(checkout, "--changed").keys() == {"nights", "rust", "simulation"}
 
 
-def test_an_unknown_path_runs_all_of_ci_and_what_has_no_time_there(checkout):
+def test_an_unknown_path_runs_every_short_suite_and_no_long_one(checkout):
     checkout.append("new file.txt")
-    assert chosen(checkout, "--changed").items() >= chosen(checkout, "--ci").items()
-    assert "tempest" in chosen(checkout, "--changed")
-    assert "does not name new file.txt" in checkout.test("--list", "--changed").stderr
+    suites = chosen(checkout, "--changed")
+    assert suites.items() >= chosen(checkout, "--ci").items()
+    assert "tempest" in suites and "long" not in suites.values()
+    assert "new file.txt: in no group" in checkout.test("--list", "--changed").stderr
 
 
 def test_commits_since_the_base_count_and_so_do_both_names_of_a_moved_file(checkout):
