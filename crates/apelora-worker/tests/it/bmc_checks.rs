@@ -68,7 +68,7 @@ fn warnings<'a>(log: &'a str, member: &str) -> Vec<&'a str> {
 
 #[tokio::test(start_paused = true)]
 async fn each_mistake_is_found_before_the_night_and_refuses_in_it() {
-    let log = Log::default();
+    let log = Log::new();
     let _logged = tracing_subscriber::fmt().with_writer(log.clone()).with_ansi(false).set_default();
     let pace = time_lapse(1);
     let harness = misconfigured_site().await;
@@ -151,7 +151,7 @@ async fn crash_and_expect_refusal(
 
 #[tokio::test(start_paused = true)]
 async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clears_it() {
-    let log = Log::default();
+    let log = Log::new();
     let _logged = tracing_subscriber::fmt().with_writer(log.clone()).with_ansi(false).set_default();
     let pace = time_lapse(1);
     let harness = Harness::start(|_| {}).await;

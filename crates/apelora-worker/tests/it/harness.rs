@@ -5,7 +5,7 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
 use apelora_fencing::proof_kind::ProofKind;
@@ -24,7 +24,9 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use tracing_subscriber::filter::dynamic_filter_fn;
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::layer::SubscriberExt as _;
 use uuid::Uuid;
 
 /// A boot-time clock that follows Tokio's clock.
@@ -68,10 +70,23 @@ impl Drop for TimeLapse {
 }
 
 /// Collects all log lines.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct Log(Arc<Mutex<Vec<u8>>>);
 
 impl Log {
+    /// Creates a writer for a test's thread-local subscriber.
+    ///
+    /// `tracing` caches for the whole process whether a log statement is enabled, so a test without a subscriber could
+    /// disable it for the others. The global subscriber installed here logs nothing, but prevents that caching.
+    pub(crate) fn new() -> Self {
+        static INSTALLED: Once = Once::new();
+        INSTALLED.call_once(|| {
+            let subscriber = tracing_subscriber::registry().with(dynamic_filter_fn(|_, _| false));
+            tracing::subscriber::set_global_default(subscriber).unwrap();
+        });
+        Self(Arc::default())
+    }
+
     pub(crate) fn text(&self) -> String {
         String::from_utf8(self.0.lock().unwrap().clone()).unwrap()
     }

@@ -10,7 +10,7 @@ use crate::harness::{Harness, Log, time_lapse};
 
 #[tokio::test(start_paused = true)]
 async fn from_online_to_fenced() {
-    let log = Log::default();
+    let log = Log::new();
     let _logged = tracing_subscriber::fmt()
         .with_max_level(tracing::Level::TRACE)
         .with_writer(log.clone())

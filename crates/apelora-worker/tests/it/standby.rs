@@ -27,7 +27,7 @@ async fn wait_for_report(harness: &Harness, expected: (bool, bool)) {
 
 #[tokio::test(start_paused = true)]
 async fn a_standby_follows_a_renewal_and_reports_a_certificate_that_it_cannot_verify() {
-    let log = Log::default();
+    let log = Log::new();
     let _logged = tracing_subscriber::fmt().with_writer(log.clone()).set_default();
     let pace = time_lapse(1);
     let harness = Harness::start(|_| {}).await;

@@ -60,6 +60,16 @@ pub(crate) fn folder() -> tempfile::TempDir {
     tempfile::tempdir().unwrap()
 }
 
+/// Creates an executable script and its directory.
+///
+/// A child process writes the file. If this process did, a process that another test is spawning could inherit the open
+/// descriptor, and executing the script would fail with `ETXTBSY`.
+pub(crate) fn write_script(path: &Path, text: &str) {
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    let script = r#"printf %s "$1" >"$0" && chmod 755 "$0""#;
+    assert!(Command::new("sh").args(["-c", script]).arg(path).arg(text).status().unwrap().success());
+}
+
 #[test]
 fn version_is_data() {
     let dir = folder();

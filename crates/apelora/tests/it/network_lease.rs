@@ -4,7 +4,7 @@ mod machine;
 
 use std::fs;
 use std::net::{IpAddr, TcpListener, UdpSocket};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use apelora_worker::network_lease::{ask, read_roster};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
-use crate::command::{CommandOutput, apelora, folder, run};
+use crate::command::{CommandOutput, apelora, folder, run, write_script};
 use crate::running::{Running, until};
 use machine::Machine;
 
@@ -213,8 +213,10 @@ fn a_valve_is_opened_only_after_the_warning_and_without_a_configuration() {
     assert!(missing.code == 1 && missing.err.contains("apelora-lease cannot be run"), "{missing:?}");
 
     let program = dir.path().join("usr/lib/apelora/apelora-lease");
-    write(&program, "#!/bin/sh\n[ ! -e barred ] || { echo It is barred. >&2; exit 1; }\necho \"ran $*\"\n");
-    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+    write_script(
+        &program,
+        "#!/bin/sh\n[ ! -e barred ] || { echo It is barred. >&2; exit 1; }\necho \"ran $*\"\n",
+    );
     let unasked = open(&[]);
     assert_eq!((unasked.code, unasked.out.as_str()), (2, ""), "{unasked:?}");
     let opened = open(&["--yes"]);

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use crate::command::{folder, run};
+use crate::command::{folder, run, write_script};
 use crate::nodes::TestServer;
 
 fn write(root: &Path, name: &str, text: &str, mode: u32) {
@@ -32,8 +32,8 @@ fn a_report_is_private_has_every_part_and_no_secret() {
     }
     let leaks =
         "hush-toml hush-url hush env hush-bmc hush-beside hush-host hush-root hush-own hush-lease apl_hush";
-    write(root, "bin/journalctl", &format!("#!/bin/sh\necho \"$*: host-s1 {leaks}\"\n"), 0o755);
-    write(root, "usr/sbin/apelora-galera", "#!/bin/sh\necho no majority\nexit 1\n", 0o755);
+    write_script(&root.join("bin/journalctl"), &format!("#!/bin/sh\necho \"$*: host-s1 {leaks}\"\n"));
+    write_script(&root.join("usr/sbin/apelora-galera"), "#!/bin/sh\necho no majority\nexit 1\n");
     let (path, incus) = (root.join("bin"), format!("unix://{}/incus.socket", root.display()));
     let environment = [
         ("PATH", path.to_str().unwrap()),

@@ -45,7 +45,9 @@ impl Running {
 
     /// Stops the process with `signal`. Returns its exit code and remaining output.
     pub(crate) fn stop(mut self, signal: &str) -> (Option<i32>, String, String) {
-        let sent = Command::new("kill").args([signal, &self.child.id().to_string()]).status().unwrap();
+        // The shell's built-in command: a minimal system has no `kill` binary.
+        let script = format!("kill {signal} {}", self.child.id());
+        let sent = Command::new("sh").args(["-c", &script]).status().unwrap();
         assert!(sent.success());
         let code = self.child.wait().unwrap().code();
         (code, self.out.iter().collect(), self.err.iter().collect())
