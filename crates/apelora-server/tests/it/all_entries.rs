@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::cloud::{Cloud, project};
-use crate::lab::engines;
+use crate::lab::Lab;
 
 async fn list(cloud: &Cloud, token: &str, query: &str) -> Value {
     cloud.call(token, "GET", &format!("/apelora/v1/maintenance{query}"), None).await.expect(200).json()
@@ -68,9 +68,9 @@ async fn everybody_sees_the_entries_of_their_nodes_masked_like_those_of_one_node
     }
 }
 
-#[tokio::test]
-async fn pages_hold_what_their_reader_may_see_and_miss_nothing() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn pages_hold_what_their_reader_may_see_and_miss_nothing(engine: &str, lab: Lab) {
         // Use equal timestamps, to test how ties are ordered.
         for node in 0..7 {
             let name = format!("n{node}");
@@ -113,4 +113,4 @@ async fn pages_hold_what_their_reader_may_see_and_miss_nothing() {
             "{engine}"
         );
     }
-}
+);

@@ -11,16 +11,16 @@ use serde_json::{Value, json};
 
 use crate::client;
 use crate::fake_worker::{FakeWorker, report};
-use crate::lab::{Lab, engines};
+use crate::lab::Lab;
 use crate::members::{MEMBERS, ONE_OFFLINE, find_member, seed_cluster};
 
 fn confirm(incarnation: u64) -> Value {
     json!({"member": "s2", "incarnation": incarnation, "reason": "both power cables pulled"})
 }
 
-#[tokio::test]
-async fn a_persons_word_is_taken_once_it_is_whole() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_persons_word_is_taken_once_it_is_whole(engine: &str, lab: Lab) {
         let worker = seed_cluster(&lab).await;
         let path = format!("{MEMBERS}/s2/confirm-off");
         for (body, words) in [
@@ -100,11 +100,11 @@ async fn a_persons_word_is_taken_once_it_is_whole() {
         assert!(fault.starts_with("back_online: "), "{engine} {fault}");
         lab.call("POST", &path, Some(confirm(2))).await.expect(200);
     }
-}
+);
 
-#[tokio::test]
-async fn a_word_that_the_bmc_contradicts_needs_a_flag() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_word_that_the_bmc_contradicts_needs_a_flag(engine: &str, lab: Lab) {
         let worker = seed_cluster(&lab).await;
         let path = format!("{MEMBERS}/s2/confirm-off");
         let mut told = report(&ONE_OFFLINE);
@@ -142,7 +142,7 @@ async fn a_word_that_the_bmc_contradicts_needs_a_flag() {
         let sentence = condition["sentence"].as_str().unwrap();
         assert!(sentence.starts_with("confirmed off by a person "), "{engine} {sentence}");
     }
-}
+);
 
 #[tokio::test]
 async fn a_bmc_that_reads_off_or_cannot_be_read_contradicts_nobody() {
@@ -156,9 +156,9 @@ async fn a_bmc_that_reads_off_or_cannot_be_read_contradicts_nobody() {
     }
 }
 
-#[tokio::test]
-async fn a_person_ends_a_boot() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_person_ends_a_boot(engine: &str, lab: Lab) {
         let worker = seed_cluster(&lab).await;
         let path = format!("{MEMBERS}/s2/end-boot");
         let body = || Some(json!({"reason": "it hangs in its firmware"}));
@@ -174,7 +174,7 @@ async fn a_person_ends_a_boot() {
         assert_eq!(rows["audit"].as_array().unwrap().len(), 1, "{engine} {rows}");
         assert!(rows["audit"][0].to_string().contains("it hangs in its firmware"), "{engine} {rows}");
     }
-}
+);
 
 #[tokio::test]
 async fn a_word_comes_from_a_program_and_means_one_thing() {
@@ -231,9 +231,12 @@ async fn a_word_counts_while_no_worker_leads() {
     assert_eq!(find_member(&lab.get(MEMBERS).await, "s2")["fenced"], true);
 }
 
-#[tokio::test]
-async fn a_distrusted_bmc_is_trusted_again_by_a_person_when_it_stopped_contradicting() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_distrusted_bmc_is_trusted_again_by_a_person_when_it_stopped_contradicting(
+        engine: &str,
+        lab: Lab,
+    ) {
         let worker = seed_cluster(&lab).await;
         let path = format!("{MEMBERS}/s1/trust");
         for (body, words) in [
@@ -261,11 +264,11 @@ async fn a_distrusted_bmc_is_trusted_again_by_a_person_when_it_stopped_contradic
         assert_eq!(rows["audit"][0]["user"], "noauth", "{engine} {rows}");
         assert!(rows["audit"][0].to_string().contains("cables were swapped"), "{engine} {rows}");
     }
-}
+);
 
-#[tokio::test]
-async fn a_clean_shutdown_is_held_and_raises_no_alert() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_clean_shutdown_is_held_and_raises_no_alert(engine: &str, lab: Lab) {
         let _worker = seed_cluster(&lab).await;
         let unproven = async || {
             let metrics = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
@@ -286,4 +289,4 @@ async fn a_clean_shutdown_is_held_and_raises_no_alert() {
         assert_eq!(end.expect(200).json()["was_booting"], true, "{engine}");
         assert_eq!(find_member(&lab.get(MEMBERS).await, "s2")["held"], false, "{engine}");
     }
-}
+);

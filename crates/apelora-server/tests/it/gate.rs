@@ -18,9 +18,9 @@ async fn actions(lab: &Lab, uuid: &str) -> Vec<String> {
     lab.store.audit(&query).await.unwrap().into_iter().map(|row| row.action).collect()
 }
 
-#[tokio::test]
-async fn a_lock_stops_the_nodes_that_ironic_switches_with_it() {
-    for (engine, lab) in lab::engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_lock_stops_the_nodes_that_ironic_switches_with_it(engine: &str, lab: Lab) {
         let names = ["top", "host", "dpu", "nic", "blade", "other"];
         let mut uuids = Vec::new();
         for name in names {
@@ -48,7 +48,7 @@ async fn a_lock_stops_the_nodes_that_ironic_switches_with_it() {
             assert_eq!(ask(&lab, "GET", node, question).await.expect(status).header("apelora-gate"), None);
         }
     }
-}
+);
 
 #[tokio::test]
 async fn a_hold_does_not_make_a_running_node_deletable_but_the_flag_does() {
@@ -70,9 +70,9 @@ async fn a_hold_does_not_make_a_running_node_deletable_but_the_flag_does() {
     lab.call("DELETE", "/v1/nodes/n1", None).await.expect(204);
 }
 
-#[tokio::test]
-async fn a_deletion_by_ironic_is_recorded_once_even_if_nobody_reports_it() {
-    for (engine, lab) in lab::engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_deletion_by_ironic_is_recorded_once_even_if_nobody_reports_it(engine: &str, lab: Lab) {
         let mut stamp =
             || Stamp::new(lab::new_id(), lab::new_id(), datetime!(2026-07-01 09:30:00), "h".into());
         for (name, is_reported) in [("reported", true), ("silent", false)] {
@@ -100,7 +100,7 @@ async fn a_deletion_by_ironic_is_recorded_once_even_if_nobody_reports_it() {
             assert!(row.user == "noauth" && row.evidence.contains(&hold), "{row:?}");
         }
     }
-}
+);
 
 #[tokio::test]
 async fn a_tenant_is_stopped_without_learning_by_whom_or_why() {
@@ -178,9 +178,9 @@ async fn a_change_check_gives_no_decision_to_a_caller_who_may_not_see_the_node()
     assert_eq!(check(&operator, "n2").await.0, 204);
 }
 
-#[tokio::test]
-async fn only_a_node_that_no_hold_can_concern_is_free() {
-    for (engine, lab) in lab::engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn only_a_node_that_no_hold_can_concern_is_free(engine: &str, lab: Lab) {
         let names = ["free", "parent", "child", "cleared", "flagged", "booked"];
         let mut uuids = Vec::new();
         for name in names {
@@ -203,4 +203,4 @@ async fn only_a_node_that_no_hold_can_concern_is_free() {
             assert_eq!(found.is_some(), name == "free", "{engine}: {name}");
         }
     }
-}
+);

@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 
 use crate::cloud::{Cloud, project, user};
-use crate::lab::{Lab, engines};
+use crate::lab::Lab;
 
-#[tokio::test]
-async fn the_link_to_the_next_page_can_be_followed() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn the_link_to_the_next_page_can_be_followed(engine: &str, lab: Lab) {
         lab.node("n1").await;
         for i in 0..5 {
             lab.call("PUT", "/v1/nodes/n1/maintenance", Some(json!({"reason": format!("r{i}")})))
@@ -30,7 +30,7 @@ async fn the_link_to_the_next_page_can_be_followed() {
             assert_eq!(events[0].get("user").is_some(), order.contains("detail"));
         }
     }
-}
+);
 
 #[tokio::test]
 async fn a_long_event_is_whole_in_its_record_and_short_in_the_list() {
@@ -45,9 +45,9 @@ async fn a_long_event_is_whole_in_its_record_and_short_in_the_list() {
     assert!(record["event"].as_str().unwrap().ends_with(&"\u{fc}".repeat(2_000)));
 }
 
-#[tokio::test]
-async fn a_record_is_found_under_its_own_node_alone() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_record_is_found_under_its_own_node_alone(engine: &str, lab: Lab) {
         lab.node("n1").await;
         lab.node("n2").await;
         lab.entry("n1", "operator_hold", "x").await;
@@ -60,7 +60,7 @@ async fn a_record_is_found_under_its_own_node_alone() {
             lab.call("GET", &format!("/v1/nodes/n2/history?marker={uuid}"), None).await.expect(404).fault();
         assert_eq!(refused, format!("Node history record {uuid} could not be found."), "{engine}");
     }
-}
+);
 
 #[tokio::test]
 async fn a_name_is_shown_and_found_wherever_the_id_is_and_nowhere_else() {

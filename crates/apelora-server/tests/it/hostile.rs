@@ -6,7 +6,7 @@ use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use serde_json::json;
 
 use crate::client::{self, HttpResponse};
-use crate::lab::{Lab, engines};
+use crate::lab::Lab;
 
 /// Asserts that a response is not an internal error and leaks no internals.
 #[track_caller]
@@ -29,38 +29,38 @@ fn cases<S: Strategy>(strategy: &S, count: usize) -> Vec<S::Value> {
     (0..count).map(|_| strategy.new_tree(&mut runner).unwrap().current()).collect()
 }
 
-#[tokio::test]
-async fn paths() {
-    let names = prop_oneof![
-        "[a-z0-9._~%-]{0,20}",
-        "[ -~]{0,40}".prop_map(|s| s.replace([' ', '#'], "%20")),
-        Just("%00".to_owned()),
-        Just("%F0%9F%A6%80".to_owned()),
-        Just("%FF%FE".to_owned()),
-        Just("n1'%20OR%20'1'='1".to_owned()),
-        Just("n1;DROP%20TABLE%20nodes".to_owned()),
-        Just("..%2F..%2Fetc%2Fpasswd".to_owned()),
-    ];
-    let parts = prop_oneof![
-        "maintenance",
-        "history",
-        "states",
-        "states/power",
-        "ports",
-        "",
-        "detail",
-        "[a-z%0-9]{0,12}"
-    ];
-    let queries = prop_oneof![
-        Just(String::new()),
-        "\\?(limit|marker|fields|sort_key|sort_dir|owner|maintenance|shard|project|detail|fault|description_contains|parent_node|instance_name|conductor)=[ -~]{0,20}"
-            .prop_map(|s| s.replace([' ', '#'], "+")),
-        "\\?(owner|lessee|shard|driver|resource_class|project|description_contains|instance_name|reason)=(%00|%F0%9F%A6%80|%FF|%25%27|')",
-        "\\?(limit|marker|fields)=1&(limit|marker|fields)=2",
-    ];
-    let methods = prop_oneof!["GET", "PUT", "POST", "PATCH", "DELETE", "HEAD", "OPTIONS", "BREW"];
-    let versions = prop_oneof!["1\\.(1|5|10|31|50|78|90|91|115|116)", "latest", "[ -~]{0,10}"];
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn paths(engine: &str, lab: Lab) {
+        let names = prop_oneof![
+            "[a-z0-9._~%-]{0,20}",
+            "[ -~]{0,40}".prop_map(|s| s.replace([' ', '#'], "%20")),
+            Just("%00".to_owned()),
+            Just("%F0%9F%A6%80".to_owned()),
+            Just("%FF%FE".to_owned()),
+            Just("n1'%20OR%20'1'='1".to_owned()),
+            Just("n1;DROP%20TABLE%20nodes".to_owned()),
+            Just("..%2F..%2Fetc%2Fpasswd".to_owned()),
+        ];
+        let parts = prop_oneof![
+            "maintenance",
+            "history",
+            "states",
+            "states/power",
+            "ports",
+            "",
+            "detail",
+            "[a-z%0-9]{0,12}"
+        ];
+        let queries = prop_oneof![
+            Just(String::new()),
+            "\\?(limit|marker|fields|sort_key|sort_dir|owner|maintenance|shard|project|detail|fault|description_contains|parent_node|instance_name|conductor)=[ -~]{0,20}"
+                .prop_map(|s| s.replace([' ', '#'], "+")),
+            "\\?(owner|lessee|shard|driver|resource_class|project|description_contains|instance_name|reason)=(%00|%F0%9F%A6%80|%FF|%25%27|')",
+            "\\?(limit|marker|fields)=1&(limit|marker|fields)=2",
+        ];
+        let methods = prop_oneof!["GET", "PUT", "POST", "PATCH", "DELETE", "HEAD", "OPTIONS", "BREW"];
+        let versions = prop_oneof!["1\\.(1|5|10|31|50|78|90|91|115|116)", "latest", "[ -~]{0,10}"];
         lab.node("n1").await;
         let mut silent = Vec::new();
         for (method, name, part, tail, query, version) in cases(
@@ -91,7 +91,7 @@ async fn paths() {
         // The server still works, whatever the requests have deleted.
         lab.call("GET", "/v1/nodes", None).await.expect(200);
     }
-}
+);
 
 #[tokio::test]
 async fn heads() {
@@ -129,72 +129,75 @@ async fn heads() {
     lab.call("GET", "/v1/nodes", None).await.expect(200);
 }
 
-#[tokio::test]
-async fn bodies() {
-    let leaf = prop_oneof![
-        Just(json!(null)),
-        any::<bool>().prop_map(|b| json!(b)),
-        any::<i64>().prop_map(|n| json!(n)),
-        any::<f64>().prop_map(|n| json!(n)),
-        "[\u{0}-\u{2ff}\u{1f980}\u{fffd}]{0,20}".prop_map(|s| json!(s)),
-        Just(json!("x".repeat(70_000))),
-        Just(json!("'; DROP TABLE nodes; --")),
-    ];
-    let value = leaf.prop_recursive(4, 24, 5, |inner| {
-        prop_oneof![
-            prop::collection::vec(inner.clone(), 0..5).prop_map(|v| json!(v)),
-            prop::collection::btree_map("[a-z_/~'\u{0}-\u{2}\u{e9}]{0,12}", inner, 0..5)
-                .prop_map(|m| json!(m)),
-        ]
-    });
-    let names: Vec<&str> = vec![
-        "uuid",
-        "name",
-        "driver",
-        "owner",
-        "lessee",
-        "extra",
-        "properties",
-        "driver_info",
-        "instance_info",
-        "description",
-        "maintenance",
-        "retired",
-        "retired_reason",
-        "shard",
-        "parent_node",
-        "network_data",
-        "resource_class",
-        "instance_uuid",
-        "instance_name",
-        "chassis_uuid",
-        "conductor_group",
-        "power_interface",
-        "automated_clean",
-        "type",
-        "reason",
-        "traits",
-    ];
-    let name = prop::sample::select(names);
-    let node = prop::collection::vec((name.clone(), value.clone()), 0..4).prop_map(|fields| {
-        let mut body = json!({"driver": "fake-hardware"});
-        for (name, value) in fields {
-            body[name] = value;
-        }
-        body
-    });
-    let path = (name.clone(), prop_oneof![Just(String::new()), "(/[a-z0-9_-]{1,3}){1,3}"])
-        .prop_map(|(n, rest)| format!("/{n}{rest}"));
-    let patch = prop::collection::vec(
-        (prop_oneof!["add", "replace", "remove"], path, value.clone())
-            .prop_map(|(op, path, value)| json!({"op": op, "path": path, "value": value})),
-        0..3,
-    )
-    .prop_map(|operations| json!(operations));
-    let entry =
-        (prop_oneof!["operator_hold", "hardware_failure", "[a-z\u{0}]{0,80}"], value.clone(), value.clone())
+on_every_engine!(
+    #[tokio::test]
+    async fn bodies(engine: &str, lab: Lab) {
+        let leaf = prop_oneof![
+            Just(json!(null)),
+            any::<bool>().prop_map(|b| json!(b)),
+            any::<i64>().prop_map(|n| json!(n)),
+            any::<f64>().prop_map(|n| json!(n)),
+            "[\u{0}-\u{2ff}\u{1f980}\u{fffd}]{0,20}".prop_map(|s| json!(s)),
+            Just(json!("x".repeat(70_000))),
+            Just(json!("'; DROP TABLE nodes; --")),
+        ];
+        let value = leaf.prop_recursive(4, 24, 5, |inner| {
+            prop_oneof![
+                prop::collection::vec(inner.clone(), 0..5).prop_map(|v| json!(v)),
+                prop::collection::btree_map("[a-z_/~'\u{0}-\u{2}\u{e9}]{0,12}", inner, 0..5)
+                    .prop_map(|m| json!(m)),
+            ]
+        });
+        let names: Vec<&str> = vec![
+            "uuid",
+            "name",
+            "driver",
+            "owner",
+            "lessee",
+            "extra",
+            "properties",
+            "driver_info",
+            "instance_info",
+            "description",
+            "maintenance",
+            "retired",
+            "retired_reason",
+            "shard",
+            "parent_node",
+            "network_data",
+            "resource_class",
+            "instance_uuid",
+            "instance_name",
+            "chassis_uuid",
+            "conductor_group",
+            "power_interface",
+            "automated_clean",
+            "type",
+            "reason",
+            "traits",
+        ];
+        let name = prop::sample::select(names);
+        let node = prop::collection::vec((name.clone(), value.clone()), 0..4).prop_map(|fields| {
+            let mut body = json!({"driver": "fake-hardware"});
+            for (name, value) in fields {
+                body[name] = value;
+            }
+            body
+        });
+        let path = (name.clone(), prop_oneof![Just(String::new()), "(/[a-z0-9_-]{1,3}){1,3}"])
+            .prop_map(|(n, rest)| format!("/{n}{rest}"));
+        let patch = prop::collection::vec(
+            (prop_oneof!["add", "replace", "remove"], path, value.clone())
+                .prop_map(|(op, path, value)| json!({"op": op, "path": path, "value": value})),
+            0..3,
+        )
+        .prop_map(|operations| json!(operations));
+        let entry = (
+            prop_oneof!["operator_hold", "hardware_failure", "[a-z\u{0}]{0,80}"],
+            value.clone(),
+            value.clone(),
+        )
             .prop_map(|(t, reason, extra)| json!({"type": t, "reason": reason, "extra": extra}));
-    for (engine, lab) in engines().await {
         lab.node("n1").await;
         for (node, patch, entry, any) in
             cases(&(node.clone(), patch.clone(), entry.clone(), value.clone()), 60)
@@ -251,11 +254,11 @@ async fn bodies() {
             }
         }
     }
-}
+);
 
-#[tokio::test]
-async fn a_thousand_entries_on_one_node() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_thousand_entries_on_one_node(engine: &str, lab: Lab) {
         let node = lab.node("n1").await;
         let time =
             if engine == "PostgreSQL" { "TIMESTAMP '2026-07-01 00:00:00'" } else { "'2026-07-01 00:00:00'" };
@@ -285,4 +288,4 @@ async fn a_thousand_entries_on_one_node() {
         lab.call("DELETE", "/v1/nodes/n1/maintenance", None).await.expect(204);
         assert_eq!(lab.get("/v1/nodes/n1/maintenance").await, json!({"maintenance": []}), "{engine}");
     }
-}
+);

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::client;
 use crate::fake_worker::{FakeWorker, report};
-use crate::lab::{Lab, engines};
+use crate::lab::Lab;
 use crate::ui_changes::{assert_contains, assert_redirect, open};
 
 const INCIDENTS: &str = "/apelora/v1/incidents";
@@ -69,9 +69,9 @@ fn assert_about(secs: &Value, expected: u64) {
     assert!((expected..expected + 20).contains(&secs.as_u64().unwrap()), "{secs} is not about {expected}");
 }
 
-#[tokio::test]
-async fn an_incident_outlasts_its_leader_and_ends_with_the_return() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn an_incident_outlasts_its_leader_and_ends_with_the_return(engine: &str, lab: Lab) {
         let worker = FakeWorker::start(&lab.store).await;
         publish(&worker, false, false, RUNS).await;
         let worker = later(&lab, worker, 1_000).await;
@@ -114,7 +114,7 @@ async fn an_incident_outlasts_its_leader_and_ends_with_the_return() {
             assert_contains(&open(&lab, path).await, &[&page]);
         }
     }
-}
+);
 
 #[tokio::test]
 async fn the_end_of_a_proof_and_the_return_are_one_row() {
@@ -194,10 +194,10 @@ async fn wrong_ids_get_a_remedy() {
     client::send(lab.address, "GET", "/ui/incidents/s9", &[], None).await.expect(404);
 }
 
-#[tokio::test]
-async fn more_incidents_than_one_read_takes_are_each_listed_and_counted_once() {
-    const COUNT: usize = 105;
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn more_incidents_than_one_read_takes_are_each_listed_and_counted_once(engine: &str, lab: Lab) {
+        const COUNT: usize = 105;
         let mut worker = FakeWorker::start(&lab.store).await;
         publish(&worker, false, false, RUNS).await;
         for _ in 0..COUNT {
@@ -214,7 +214,7 @@ async fn more_incidents_than_one_read_takes_are_each_listed_and_counted_once() {
         assert_eq!(list(&format!("?limit=7&marker={}", all[49]["id"].as_str().unwrap())).await, all[50..57]);
         assert_eq!(lab.get("/apelora/v1/availability").await["instances"][0]["periods"][0]["outages"], COUNT);
     }
-}
+);
 
 #[tokio::test]
 async fn an_outage_of_the_cluster_is_one_incident_and_is_exported() {

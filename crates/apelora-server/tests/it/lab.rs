@@ -1,11 +1,11 @@
-//! Starts servers for tests, on every configured database.
+//! Starts servers for tests, each with its own database.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use apelora_server::{ClockAndIds, Server, ServerConfig};
-use apelora_store::{DatabaseUrl, Store, StoreConfig};
+use apelora_store::{DatabaseUrl, Engine, Store, StoreConfig};
 use serde_json::Value;
 use sqlx::{Connection, MySqlConnection, PgConnection, SqliteConnection};
 use time::macros::datetime;
@@ -29,26 +29,19 @@ pub(crate) struct Lab {
     _folder: Option<tempfile::TempDir>,
 }
 
-/// Starts a server on each configured database engine. Returns them with the engines' names.
-pub(crate) async fn engines() -> Vec<(&'static str, Lab)> {
-    let mut labs = Vec::new();
-    for name in ["SQLite", "PostgreSQL", "MariaDB"] {
-        labs.extend(start_on_engine(name).await.map(|lab| (name, lab)));
-    }
-    labs
-}
-
-/// Starts an API server on the named database engine, if that engine is configured.
-pub(crate) async fn start_on_engine(engine: &str) -> Option<Lab> {
-    let variable = match engine {
-        "PostgreSQL" => "APELORA_TEST_POSTGRES_URL",
-        "MariaDB" => "APELORA_TEST_MARIADB_URL",
-        _ => return Some(Lab::sqlite().await),
+/// Runs a test with a new server on `engine`. The test also receives the engine's name.
+///
+/// Panics if `engine` needs a database server whose URL is not set.
+pub(crate) async fn on_engine(engine: Engine, test: impl AsyncFnOnce(&str, Lab)) {
+    let admin_url = |variable| {
+        env_var(variable).unwrap_or_else(|| panic!("{variable} is not set: run scripts/test rust"))
     };
-    match env_var(variable) {
-        Some(url) => Some(Lab::on_server(&url).await),
-        None => None,
-    }
+    let (name, lab) = match engine {
+        Engine::Sqlite => ("SQLite", Lab::sqlite().await),
+        Engine::Postgres => ("PostgreSQL", Lab::on_server(&admin_url("APELORA_TEST_POSTGRES_URL")).await),
+        Engine::MariaDb => ("MariaDB", Lab::on_server(&admin_url("APELORA_TEST_MARIADB_URL")).await),
+    };
+    test(name, lab).await;
 }
 
 /// Reads an environment variable. Tests read the environment nowhere else.

@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use apelora_fencing::write::{ObservedMember, OnlineDetails};
+use apelora_store::Engine;
 use tokio::time::sleep;
 
 use crate::client;
 use crate::fake_worker::{FakeWorker, report};
-use crate::lab::{Lab, start_on_engine};
+use crate::lab::{Lab, on_engine};
 use crate::ui_live::EventStream;
 
 const NODES: usize = 100_000;
@@ -83,8 +84,7 @@ async fn list_all_pages(lab: &Lab, order: &str) -> (usize, Duration, Duration) {
     (seen.len(), mean(&durations[..10]), mean(&durations[pages - 10..pages]))
 }
 
-async fn check_large_list(engine: &str) {
-    let lab = start_on_engine(engine).await.expect("the server of this engine is given");
+async fn check_large_list(engine: &str, lab: Lab) {
     seed(engine, &lab).await;
     for order in ["", "&sort_key=name", "&sort_key=owner&sort_dir=desc"] {
         let (nodes, first, last) = list_all_pages(&lab, order).await;
@@ -102,19 +102,19 @@ async fn check_large_list(engine: &str) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a hundred thousand nodes: scripts/suites/large"]
 async fn a_hundred_thousand_nodes_on_sqlite() {
-    check_large_list("SQLite").await;
+    on_engine(Engine::Sqlite, check_large_list).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a hundred thousand nodes: scripts/suites/large"]
 async fn a_hundred_thousand_nodes_on_postgresql() {
-    check_large_list("PostgreSQL").await;
+    on_engine(Engine::Postgres, check_large_list).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a hundred thousand nodes: scripts/suites/large"]
 async fn a_hundred_thousand_nodes_on_mariadb() {
-    check_large_list("MariaDB").await;
+    on_engine(Engine::MariaDb, check_large_list).await;
 }
 
 /// Creates 5,000 nodes, every tenth with a hold, and 200 cluster members with ten instances each.

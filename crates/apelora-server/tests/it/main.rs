@@ -1,10 +1,14 @@
 //! Tests the server over HTTP, with a real database.
 //!
-//! The tests always run on SQLite. They also run on PostgreSQL and MariaDB if `APELORA_TEST_POSTGRES_URL` and
-//! `APELORA_TEST_MARIADB_URL` are set.
+//! The tests on PostgreSQL and MariaDB are ignored by default. They need `APELORA_TEST_POSTGRES_URL` and
+//! `APELORA_TEST_MARIADB_URL`.
 
 // This crate contains only tests and their helpers, which may panic.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)]
+
+#[macro_use]
+#[path = "../../../apelora-store/tests/it/engines.rs"]
+mod engines;
 
 mod all_entries;
 mod auth;

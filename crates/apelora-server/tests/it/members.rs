@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::client;
 use crate::fake_worker::{FakeWorker, WORKER, report};
-use crate::lab::{Lab, engines};
+use crate::lab::Lab;
 
 pub const MEMBERS: &str = "/apelora/v1/members";
 
@@ -31,9 +31,9 @@ pub fn find_member<'a>(list: &'a Value, name: &str) -> &'a Value {
     list["members"].as_array().unwrap().iter().find(|member| member["name"] == name).unwrap()
 }
 
-#[tokio::test]
-async fn a_list_says_what_is_known_of_each_member() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_list_says_what_is_known_of_each_member(engine: &str, lab: Lab) {
         let _night = seed_cluster(&lab).await;
         let list = lab.get(MEMBERS).await;
         let leader = &list["leader"];
@@ -67,11 +67,11 @@ async fn a_list_says_what_is_known_of_each_member() {
         assert_eq!(s1["last_judged"]["reasons"], json!(["not_offline"]), "{s1}");
         assert_eq!(s1["online"], true);
     }
-}
+);
 
-#[tokio::test]
-async fn a_release_counts_only_from_a_report_that_nothing_has_overtaken() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_release_counts_only_from_a_report_that_nothing_has_overtaken(engine: &str, lab: Lab) {
         let worker = seed_cluster(&lab).await;
         let lease = async || find_member(&lab.get(MEMBERS).await, "s1").get("network_lease").cloned();
         assert_eq!(lease().await, None, "{engine}: the lease is off");
@@ -103,7 +103,7 @@ async fn a_release_counts_only_from_a_report_that_nothing_has_overtaken() {
         let _next = FakeWorker::start(&lab.store).await;
         assert_eq!(lease().await.unwrap()["is_released"], false, "{engine}: another leader");
     }
-}
+);
 
 #[tokio::test]
 async fn a_leader_without_the_roster_does_not_make_the_lease_look_off() {
@@ -114,9 +114,9 @@ async fn a_leader_without_the_roster_does_not_make_the_lease_look_off() {
     assert_eq!(find_member(&lab.get(MEMBERS).await, "s1")["network_lease"]["is_released"], false);
 }
 
-#[tokio::test]
-async fn what_is_old_is_never_shown_as_current() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn what_is_old_is_never_shown_as_current(engine: &str, lab: Lab) {
         let list = lab.get(MEMBERS).await;
         assert_eq!((&list["leader"]["state"], &list["members"]), (&json!("none"), &json!([])), "{engine}");
         assert!(list["leader"]["sentence"].as_str().unwrap().contains("No worker has ever led"), "{list}");
@@ -163,7 +163,7 @@ async fn what_is_old_is_never_shown_as_current() {
             assert!(metrics.contains(&format!("{line}\n")), "{line} in {metrics}");
         }
     }
-}
+);
 
 #[tokio::test]
 async fn a_leader_that_gives_up_is_told_apart_from_one_that_is_gone() {
@@ -183,9 +183,9 @@ async fn a_leader_that_gives_up_is_told_apart_from_one_that_is_gone() {
     assert!(leader["sentence"].as_str().unwrap().contains("--dry-run"), "{leader}");
 }
 
-#[tokio::test]
-async fn the_first_attempt_of_a_failure_keeps_its_time() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn the_first_attempt_of_a_failure_keeps_its_time(engine: &str, lab: Lab) {
         let worker = FakeWorker::start(&lab.store).await;
         let path = format!("{MEMBERS}/s2");
         worker.fail_members(&["s2"]).await;
@@ -200,11 +200,11 @@ async fn the_first_attempt_of_a_failure_keeps_its_time() {
         worker.fail_members(&["s2"]).await;
         assert_eq!(lab.get(&path).await["first_attempt_at"], Value::Null, "{engine}");
     }
-}
+);
 
-#[tokio::test]
-async fn a_member_is_shown_whole() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_member_is_shown_whole(engine: &str, lab: Lab) {
         let uuid = lab.node("s2").await;
         let worker = seed_cluster(&lab).await;
         lab.bind("s2", &uuid).await;
@@ -261,7 +261,7 @@ async fn a_member_is_shown_whole() {
             .to_owned();
         assert_eq!(lab.get(&next).await["records"][0]["id"], record, "{engine}");
     }
-}
+);
 
 #[tokio::test]
 async fn what_was_judged_can_be_judged_again() {

@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::lab::{Lab, engines};
+use crate::lab::Lab;
 
-#[tokio::test]
-async fn a_node_from_its_creation_to_its_end() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_node_from_its_creation_to_its_end(engine: &str, lab: Lab) {
         let body = json!({
             "driver": "redfish", "name": "n1", "lessee": "p2", "resource_class": "big", "description": "Row \u{1f980}",
             "driver_info": {"redfish_address": "https://bmc", "redfish_password": "s3cr3t"},
@@ -37,11 +37,11 @@ async fn a_node_from_its_creation_to_its_end() {
         lab.call("DELETE", "/v1/nodes/n1", None).await.expect(204);
         lab.call("GET", "/v1/nodes/n1", None).await.expect(404);
     }
-}
+);
 
-#[tokio::test]
-async fn what_is_taken_by_another_node() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn what_is_taken_by_another_node(engine: &str, lab: Lab) {
         let one = json!({"driver": "fake-hardware", "name": "n1", "instance_uuid": "0000004d-0000-4000-8000-00000000004d"});
         lab.call("POST", "/v1/nodes", Some(one)).await.expect(201);
         let n2 = lab.node("n2").await;
@@ -62,11 +62,11 @@ async fn what_is_taken_by_another_node() {
         lab.call("GET", "/v1/nodes/N1", None).await.expect(404);
         lab.node("N1").await;
     }
-}
+);
 
-#[tokio::test]
-async fn pages_of_a_list_hold_every_node_once() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn pages_of_a_list_hold_every_node_once(engine: &str, lab: Lab) {
         for i in 0..7 {
             let body = json!({"driver": "fake-hardware", "name": format!("n{i}"), "resource_class": if i % 2 == 0 { json!("a") } else { json!(null) }});
             lab.call("POST", "/v1/nodes", Some(body)).await.expect(201);
@@ -114,7 +114,7 @@ async fn pages_of_a_list_hold_every_node_once() {
             assert_eq!(names(query).await.len(), found, "{engine} {query}");
         }
     }
-}
+);
 
 #[tokio::test]
 async fn children_are_hidden_and_need_a_parent() {
@@ -237,9 +237,9 @@ async fn odd_paths_reach_no_node() {
     assert_eq!(lab.get("/v1/nodes/a").await["maintenance"], true);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_heavy_page_is_streamed_and_as_long_as_a_light_one() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_heavy_page_is_streamed_and_as_long_as_a_light_one(engine: &str, lab: Lab) {
         for number in 0..9 {
             let info = json!({"notes": "x".repeat(400_000)});
             let node = json!({"driver": "fake-hardware", "name": format!("n{}", number * 4 % 9), "instance_info": info});
@@ -268,4 +268,4 @@ async fn a_heavy_page_is_streamed_and_as_long_as_a_light_one() {
             );
         }
     }
-}
+);

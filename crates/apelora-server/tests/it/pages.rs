@@ -7,11 +7,11 @@ use apelora_server::Microversion;
 use serde_json::json;
 
 use crate::client;
-use crate::lab::{Lab, engines};
+use crate::lab::Lab;
 
-#[tokio::test]
-async fn health_and_figures() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn health_and_figures(engine: &str, lab: Lab) {
         for path in ["/healthz", "/readyz"] {
             assert_eq!(
                 client::send(lab.address, "GET", path, &[], None).await.expect(200).body,
@@ -38,7 +38,7 @@ async fn health_and_figures() {
         }
         assert!(answer.body.ends_with("# EOF\n"));
     }
-}
+);
 
 #[tokio::test]
 async fn the_document() {

@@ -2,14 +2,14 @@
 
 use serde_json::json;
 
-use crate::lab::{HOST, engines};
+use crate::lab::{HOST, Lab};
 
 const REASON: &str =
     "Disk 3 has bad sectors, scheduled for replacement, see ticket https://myjira/CIDTEAM-3743";
 
-#[tokio::test]
-async fn scenario_1_a_typed_hold() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn scenario_1_a_typed_hold(engine: &str, lab: Lab) {
         let node = lab.node("myNode").await;
         let body = json!({"type": "hardware_failure", "reason": REASON});
         let answer = lab.call("POST", "/v1/nodes/myNode/maintenance", Some(body)).await.expect(201);
@@ -54,11 +54,11 @@ async fn scenario_1_a_typed_hold() {
         assert_eq!(old["maintenance"], true, "{engine}");
         assert_eq!(old["maintenance_reason"], format!("hardware_failure: {REASON}"), "{engine}");
     }
-}
+);
 
-#[tokio::test]
-async fn scenarios_2_and_3_two_holds_released_one_at_a_time() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn scenarios_2_and_3_two_holds_released_one_at_a_time(engine: &str, lab: Lab) {
         lab.node("myNode").await;
         let disk = lab.entry("myNode", "hardware_failure", "Disk 3").await;
         let power = lab.entry("myNode", "operator_hold", "Row C power work, change window CHG-2211").await;
@@ -102,11 +102,11 @@ async fn scenarios_2_and_3_two_holds_released_one_at_a_time() {
             "{event}"
         );
     }
-}
+);
 
-#[tokio::test]
-async fn scenario_4_everything_at_once() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn scenario_4_everything_at_once(engine: &str, lab: Lab) {
         lab.node("myNode").await;
         lab.entry("myNode", "hardware_failure", "a").await;
         lab.entry("myNode", "operator_hold", "b").await;
@@ -122,11 +122,11 @@ async fn scenario_4_everything_at_once() {
         // Repeating the request succeeds although there is nothing to release.
         lab.call("DELETE", "/v1/nodes/myNode/maintenance", None).await.expect(204);
     }
-}
+);
 
-#[tokio::test]
-async fn scenario_7_legacy_automation_at_every_version() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn scenario_7_legacy_automation_at_every_version(engine: &str, lab: Lab) {
         let node = lab.node("myNode").await;
         for version in ["1.1", "1.31", "1.78", "1.115"] {
             let path = format!("/v1/nodes/{node}/maintenance");
@@ -152,11 +152,11 @@ async fn scenario_7_legacy_automation_at_every_version() {
         let read = lab.get("/v1/nodes/myNode").await;
         assert_eq!(read["maintenance_reason"], "operator_hold: x; legacy: y", "{engine}");
     }
-}
+);
 
-#[tokio::test]
-async fn the_others_stay_byte_for_byte_when_one_of_three_is_released() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn the_others_stay_byte_for_byte_when_one_of_three_is_released(engine: &str, lab: Lab) {
         lab.node("n1").await;
         lab.call("PUT", "/v1/nodes/n1/maintenance", Some(json!({"reason": "legacy \u{1f4a5}"})))
             .await
@@ -170,11 +170,11 @@ async fn the_others_stay_byte_for_byte_when_one_of_three_is_released() {
         assert!(before.starts_with(after.strip_suffix("]}").unwrap()), "{engine}\n{before}\n{after}");
         assert_eq!(lab.get("/v1/nodes/n1").await["maintenance"], true, "{engine}");
     }
-}
+);
 
-#[tokio::test]
-async fn a_fault_counts_in_the_figures_and_reads_zero_afterwards() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_fault_counts_in_the_figures_and_reads_zero_afterwards(engine: &str, lab: Lab) {
         let node = lab.node("n1").await;
         let metric = async || {
             let text = lab.call("GET", "/metrics", None).await.expect(200).body;
@@ -190,4 +190,4 @@ async fn a_fault_counts_in_the_figures_and_reads_zero_afterwards() {
         assert_eq!(metric().await.as_deref(), Some("0"), "{engine}");
         assert!(lab.get("/v1/nodes/n1").await["fault"].is_null(), "{engine}");
     }
-}
+);

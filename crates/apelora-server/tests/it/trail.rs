@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use crate::client::{self, HttpResponse};
-use crate::lab::{Lab, engines};
+use crate::lab::Lab;
 
 const AUDIT: &str = "/apelora/v1/audit";
 
@@ -53,9 +53,9 @@ async fn all(lab: &Lab, query: &str) -> Vec<Value> {
     }
 }
 
-#[tokio::test]
-async fn ten_thousand_rows_are_read_whole_in_both_orders() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn ten_thousand_rows_are_read_whole_in_both_orders(engine: &str, lab: Lab) {
         seed_audit(engine, &lab, 10_001).await;
         let oldest = all(&lab, "").await;
         assert_eq!(oldest.len(), 10_001, "{engine}");
@@ -93,11 +93,11 @@ async fn ten_thousand_rows_are_read_whole_in_both_orders() {
             assert!(found == expected, "{engine} {query}: {} of {}", found.len(), expected.len());
         }
     }
-}
+);
 
-#[tokio::test]
-async fn rows_are_found_by_the_node_they_are_about() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn rows_are_found_by_the_node_they_are_about(engine: &str, lab: Lab) {
         let uuid = lab.node("n1").await;
         lab.node("n2").await;
         for node in ["n1", "n2"] {
@@ -116,11 +116,11 @@ async fn rows_are_found_by_the_node_they_are_about() {
         }
         assert_eq!(rows(&lab.get(&format!("{AUDIT}?node=n3")).await).len(), 0, "{engine}");
     }
-}
+);
 
-#[tokio::test]
-async fn rows_are_found_by_the_type_and_the_reference_of_their_entry() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn rows_are_found_by_the_type_and_the_reference_of_their_entry(engine: &str, lab: Lab) {
         lab.node("n1").await;
         let reference = "Ä_100%\\\"";
         // The others have the text in their reason, in another case, or where a wildcard would find it.
@@ -152,7 +152,7 @@ async fn rows_are_found_by_the_type_and_the_reference_of_their_entry() {
             assert_eq!(reasons, wanted, "{engine} {query}");
         }
     }
-}
+);
 
 async fn get_accepting(lab: &Lab, query: &str, accept: &str) -> HttpResponse {
     client::send(lab.address, "GET", &format!("{AUDIT}{query}"), &[("Accept", accept)], None).await

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use time::macros::datetime;
 use uuid::Uuid;
 
-use crate::lab::{HOST, Lab, engines};
+use crate::lab::{HOST, Lab};
 
 /// Creates a `fault` entry, as the worker would.
 pub(crate) async fn assert_fault(lab: &Lab, node: &str) {
@@ -30,9 +30,9 @@ pub(crate) async fn assert_fault(lab: &Lab, node: &str) {
 
 const PATH: &str = "/v1/nodes/n1/maintenance";
 
-#[tokio::test]
-async fn bodies_that_are_refused() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn bodies_that_are_refused(engine: &str, lab: Lab) {
         lab.node("n1").await;
         let long = "x".repeat(65_536);
         for (body, part) in [
@@ -80,11 +80,11 @@ async fn bodies_that_are_refused() {
         let body = json!({"type": "operator_hold", "reason": "x".repeat(65_535)});
         lab.call("POST", PATH, Some(body)).await.expect(201);
     }
-}
+);
 
-#[tokio::test]
-async fn texts_and_numbers_come_back_as_they_were() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn texts_and_numbers_come_back_as_they_were(engine: &str, lab: Lab) {
         lab.node("n1").await;
         let body = r#"{"type": "operator_hold", "reason": "\ud83d\ude00 \u00fc '; DROP TABLE nodes; -- \"\\", "extra": {"big": 123456789012345678901234567890, "f": 0.1, "e": 1e2, "s": "\u0000\ud83d\ude00", "n": null, "z": {"b": 1, "a": 2}}}"#;
         let headers = [("X-OpenStack-Ironic-API-Version", "1.116"), ("Content-Type", "application/json")];
@@ -99,7 +99,7 @@ async fn texts_and_numbers_come_back_as_they_were() {
         let listed = lab.call("GET", PATH, None).await.expect(200).body;
         assert_eq!(listed, format!(r#"{{"maintenance": [{}]}}"#, made.body), "{engine}");
     }
-}
+);
 
 #[tokio::test]
 async fn who_is_not_found() {
@@ -171,9 +171,9 @@ async fn a_pinned_server_neither_offers_nor_serves_it() {
     lab.call("DELETE", PATH, None).await.expect(202);
 }
 
-#[tokio::test]
-async fn the_flag_by_every_door_is_the_legacy_entry() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn the_flag_by_every_door_is_the_legacy_entry(engine: &str, lab: Lab) {
         let legacy = async |node: &str| -> Vec<Value> {
             let listed = lab.get(&format!("/v1/nodes/{node}/maintenance")).await;
             listed["maintenance"]
@@ -217,11 +217,11 @@ async fn the_flag_by_every_door_is_the_legacy_entry() {
         lab.call("PATCH", "/v1/nodes/n1", Some(both)).await.expect(200);
         assert_eq!(legacy("n1").await.len(), 1, "{engine}");
     }
-}
+);
 
-#[tokio::test]
-async fn an_older_service_changes_the_flag() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn an_older_service_changes_the_flag(engine: &str, lab: Lab) {
         let node = lab.node("n1").await;
         let on = if engine == "PostgreSQL" { "true" } else { "1" };
         let off = if engine == "PostgreSQL" { "false" } else { "0" };
@@ -243,11 +243,11 @@ async fn an_older_service_changes_the_flag() {
         assert_eq!(shown["maintenance"], true, "{engine}");
         assert_eq!(shown["maintenance_reason"], "operator_hold: ours; hardware_failure: disk", "{engine}");
     }
-}
+);
 
-#[tokio::test]
-async fn entries_of_a_newer_version_are_shown_and_end_with_all() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn entries_of_a_newer_version_are_shown_and_end_with_all(engine: &str, lab: Lab) {
         let node = lab.node("n1").await;
         let id = "0000000e-0000-4000-8000-00000000000e";
         let time =
@@ -264,11 +264,11 @@ async fn entries_of_a_newer_version_are_shown_and_end_with_all() {
         lab.call("DELETE", PATH, None).await.expect(204);
         assert_eq!(lab.get(PATH).await, json!({"maintenance": []}), "{engine}");
     }
-}
+);
 
-#[tokio::test]
-async fn a_node_of_an_unknown_hardware_type_can_be_held_and_released() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_node_of_an_unknown_hardware_type_can_be_held_and_released(engine: &str, lab: Lab) {
         let node = lab.node("n1").await;
         lab.sql(&format!("UPDATE nodes SET driver='ilo5', power_interface='ilo5' WHERE uuid='{node}'")).await;
         let refused = json!({"type": "operator_hold", "reason": "x".repeat(65_536)});
@@ -280,11 +280,11 @@ async fn a_node_of_an_unknown_hardware_type_can_be_held_and_released() {
         let patch = json!([{"op": "replace", "path": "/owner", "value": "p"}]);
         lab.call("PATCH", "/v1/nodes/n1", Some(patch)).await.expect(200);
     }
-}
+);
 
-#[tokio::test]
-async fn deleting_a_node_ends_its_entries() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn deleting_a_node_ends_its_entries(engine: &str, lab: Lab) {
         lab.node("n1").await;
         lab.entry("n1", "operator_hold", "x").await;
         lab.call("DELETE", "/v1/nodes/n1", None).await.expect(204);
@@ -297,11 +297,11 @@ async fn deleting_a_node_ends_its_entries() {
             lab.store.audit(&apelora_store::AuditQuery { limit: 100, ..Default::default() }).await.unwrap();
         assert!(audit.iter().any(|row| row.action == "node.deleted"), "{engine}");
     }
-}
+);
 
-#[tokio::test]
-async fn sixty_four_at_once_make_one_entry() {
-    for (engine, lab) in engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn sixty_four_at_once_make_one_entry(engine: &str, lab: Lab) {
         lab.node("n1").await;
         let body = || Some(json!({"type": "operator_hold", "reason": "x"}));
         let answers = futures_util::future::join_all((0..64).map(|_| lab.call("POST", PATH, body()))).await;
@@ -310,4 +310,4 @@ async fn sixty_four_at_once_make_one_entry() {
             answers.iter().filter(|a| a.status == 409 && a.fault().contains("already exists")).count();
         assert_eq!((made, refused), (1, 63), "{engine}");
     }
-}
+);

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::client;
 use crate::cloud::{Cloud, project};
-use crate::lab::{self, Lab};
+use crate::lab::Lab;
 use crate::ui_changes::{assert_contains, encoded, open};
 
 /// Starts a server with the nodes `n00001` to `n21000`.
@@ -59,9 +59,9 @@ async fn rare_and_common_texts_are_paged_by_name() {
     }
 }
 
-#[tokio::test]
-async fn every_engine_searches_the_same_fields_in_any_case() {
-    for (engine, lab) in lab::engines().await {
+on_every_engine!(
+    #[tokio::test]
+    async fn every_engine_searches_the_same_fields_in_any_case(engine: &str, lab: Lab) {
         let parent = lab.node("parent").await;
         let child = json!({
             "driver": "fake-hardware", "name": "child", "parent_node": parent, "resource_class": "bm.Large",
@@ -92,7 +92,7 @@ async fn every_engine_searches_the_same_fields_in_any_case() {
             assert!(search(&lab, text).await.contains("No node matches."), "{engine}, {text}");
         }
     }
-}
+);
 
 #[tokio::test]
 async fn a_tenant_finds_only_its_own_nodes() {

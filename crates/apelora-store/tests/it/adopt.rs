@@ -1,29 +1,20 @@
 //! Tests `apelora adopt` on Ironic's database: tables, flag guard and removal.
 
-use std::future::Future;
-
 use apelora_maintenance::{FaultKind, Operation};
 use apelora_store::{BackfillReport, Engine, Store};
 
 use crate::lab::{
-    SharedLab, add, assert_invariants, by_uuid, make_node, on_engine, operate, set, stamp, stamp_after,
-    system,
+    SharedLab, add, assert_invariants, by_uuid, make_node, operate, set, stamp, stamp_after, system,
 };
 use crate::schema::{catalogue, ironic_schema};
-
-/// Runs a test on each database engine that Ironic supports.
-pub async fn on_ironics_engines<F: Future<Output = ()>>(test: impl Fn(SharedLab) -> F) {
-    for engine in [Engine::Sqlite, Engine::MariaDb] {
-        on_engine(engine, &test).await;
-    }
-}
 
 /// The SQL that Ironic runs to end maintenance: on `DELETE …/maintenance`, or when a power failure is over.
 const CLEAR: &str = "UPDATE nodes SET maintenance = 0, maintenance_reason = NULL, fault = NULL";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_adopted_database_is_given_back_as_it_was() {
-    on_ironics_engines(|lab| async move {
+on_engines!(
+    [sqlite, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_adopted_database_is_given_back_as_it_was(lab: SharedLab) {
         let empty = Store::inspect_ironic(&lab.config).await.unwrap_err().to_string();
         assert!(empty.contains("is not Ironic's"), "{empty}");
         lab.sql(&ironic_schema(lab.engine)).await;
@@ -82,19 +73,23 @@ async fn an_adopted_database_is_given_back_as_it_was() {
                 let refused = Store::connect(&lab.config).await.unwrap_err().to_string();
                 assert!(refused.contains("run: apelora adopt"), "{refused}");
             }
-            let flags = "SELECT maintenance_reason FROM nodes WHERE maintenance = 1 AND fault IS NULL ORDER BY id";
+            let flags =
+                "SELECT maintenance_reason FROM nodes WHERE maintenance = 1 AND fault IS NULL ORDER BY id";
             let reasons = lab.texts(flags).await;
             assert_eq!((reasons.len(), reasons[1].as_str()), (3, "HW_ERR: disk"));
             assert!(reasons[0].contains("hardware_failure: mine"), "{reasons:?}");
-            assert!(reasons[2].contains("no answer") && reasons[2].contains("operator_hold: mine"), "{reasons:?}");
+            assert!(
+                reasons[2].contains("no answer") && reasons[2].contains("operator_hold: mine"),
+                "{reasons:?}"
+            );
         }
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_later_schema_of_ironic_is_judged_by_its_columns() {
-    on_ironics_engines(|lab| async move {
+on_engines!(
+    [sqlite, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_later_schema_of_ironic_is_judged_by_its_columns(lab: SharedLab) {
         lab.sql(&ironic_schema(lab.engine)).await;
         lab.sql("INSERT INTO alembic_version VALUES ('000000000000')").await;
         lab.sql("ALTER TABLE nodes ADD COLUMN later VARCHAR(9)").await;
@@ -104,13 +99,13 @@ async fn a_later_schema_of_ironic_is_judged_by_its_columns() {
         let refused = Store::connect(&lab.config).await.unwrap_err().to_string();
         assert!(refused.contains("table node_history"), "{refused}");
         assert!(refused.contains("lacks the columns severity. It belongs to an Ironic"), "{refused}");
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_guard_keeps_the_flag_up_and_ironic_still_ends_its_own_entries() {
-    on_ironics_engines(|lab| async move {
+on_engines!(
+    [sqlite, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_guard_keeps_the_flag_up_and_ironic_still_ends_its_own_entries(lab: SharedLab) {
         let store = lab.store().await;
         Store::install_guard(&lab.config).await.unwrap().unwrap();
         let uuid = make_node(&store, "n1").await;
@@ -170,6 +165,5 @@ async fn the_guard_keeps_the_flag_up_and_ironic_still_ends_its_own_entries() {
         act(&Operation::ReleaseAll).await;
         assert_eq!(row().await, (0, "NULL".to_owned()));
         assert_eq!(repair().await, BackfillReport::default());
-    })
-    .await;
-}
+    }
+);

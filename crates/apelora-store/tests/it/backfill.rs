@@ -7,7 +7,7 @@ use apelora_store::{BackfillReport, Contradictions, NodeColumn, NodeSample, Stor
 use tokio::task::JoinSet;
 
 use crate::lab::{
-    Lab, START, add, assert_invariants, authority, by_uuid, make_node, on_every_engine, operate, set, stamp,
+    Lab, START, SharedLab, add, assert_invariants, authority, by_uuid, make_node, operate, set, stamp,
     stamp_after, system,
 };
 
@@ -20,9 +20,9 @@ async fn backfill(store: &Store, batch: u32) -> BackfillReport {
     store.backfill(batch, &mut || stamp_after(1_000), &mut |_| {}).await.unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_kind_of_disagreement_is_resolved_and_told() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn every_kind_of_disagreement_is_resolved_and_told(lab: SharedLab) {
         let store = lab.store().await;
         let mut uuids = BTreeMap::new();
         for (name, operations) in [
@@ -103,9 +103,8 @@ async fn every_kind_of_disagreement_is_resolved_and_told() {
         assert_eq!(held.time(NodeColumn::UpdatedAt), Some(START), "what agreed is not written");
         let again = backfill(&store, 100).await;
         assert_eq!(again, BackfillReport { examined: again.examined, ..BackfillReport::default() });
-    })
-    .await;
-}
+    }
+);
 
 async fn make_flagged_nodes(lab: &Lab, store: &Store, count: usize) {
     for i in 0..count {
@@ -125,9 +124,9 @@ async fn assert_one_each(lab: &Lab, count: i64) {
     assert_eq!(lab.number("SELECT COUNT(DISTINCT node_id) FROM node_maintenance").await, count);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backfill_that_is_cut_off_anywhere_is_finished_by_the_next() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_backfill_that_is_cut_off_anywhere_is_finished_by_the_next(lab: SharedLab) {
         let store = lab.store().await;
         make_flagged_nodes(&lab, &store, 120).await;
         let mut cuts = 0;
@@ -150,13 +149,12 @@ async fn a_backfill_that_is_cut_off_anywhere_is_finished_by_the_next() {
         assert_one_each(&lab, 120).await;
         println!("{}: cut off {cuts} times", lab.engine);
         assert!(cuts > 0);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn two_backfills_and_other_changes_at_once_do_not_disturb_each_other() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn two_backfills_and_other_changes_at_once_do_not_disturb_each_other(lab: SharedLab) {
         let stores = [lab.store().await, lab.store().await];
         make_flagged_nodes(&lab, &stores[0], 100).await;
         let busy = make_node(&stores[0], "busy").await;
@@ -177,13 +175,12 @@ async fn two_backfills_and_other_changes_at_once_do_not_disturb_each_other() {
         assert_eq!(lab.number("SELECT COUNT(*) FROM node_maintenance").await, 100);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_audit").await, 100 + 31);
         assert_invariants(&stores[1].entries(&by_uuid(&busy)).await.unwrap().unwrap());
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_first_start_without_the_pin_wants_the_backfill_once_more() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_first_start_without_the_pin_wants_the_backfill_once_more(lab: SharedLab) {
         let store = lab.store().await;
         assert!(store.record_pin(false).await.unwrap(), "a new schema wants one");
         assert!(store.record_pin(false).await.unwrap(), "as long as it was not done");
@@ -212,6 +209,5 @@ async fn the_first_start_without_the_pin_wants_the_backfill_once_more() {
         backfill(&store, 10).await;
         assert!(!store.record_pin(false).await.unwrap());
         assert!(!Store::status(&lab.config).await.unwrap().backfill_due);
-    })
-    .await;
-}
+    }
+);

@@ -7,8 +7,8 @@ use apelora_store::{
 };
 
 use crate::lab::{
-    START, add, assert_invariants, authority, by_uuid, id, make_node, make_node_with, on_every_engine,
-    operate, set, stamp, stamp_after, system,
+    START, SharedLab, add, assert_invariants, authority, by_uuid, id, make_node, make_node_with, operate,
+    set, stamp, stamp_after, system,
 };
 
 fn full_history_query() -> HistoryQuery {
@@ -19,9 +19,9 @@ fn full_audit_query() -> AuditQuery {
     AuditQuery { limit: 10_000, ..AuditQuery::default() }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_is_made_read_changed_and_removed() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_node_is_made_read_changed_and_removed(lab: SharedLab) {
         let store = lab.store().await;
         store.ping().await.unwrap();
         let uuid = id().to_string();
@@ -90,13 +90,12 @@ async fn a_node_is_made_read_changed_and_removed() {
         let again = store.change_node(&by_uuid(&uuid), &stamp_after(10), |_| Err(())).await;
         assert!(matches!(again, Err(ChangeError::NotFound)), "{again:?}");
         store.close().await;
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn entries_flag_reason_history_and_audit_go_together() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn entries_flag_reason_history_and_audit_go_together(lab: SharedLab) {
         let store = lab.store().await;
         let uuid = make_node_with(&store, "n1", NodePatch::new().with(NodeColumn::Owner, "p1")).await;
         let first = stamp_after(1);
@@ -184,13 +183,12 @@ async fn entries_flag_reason_history_and_audit_go_together() {
         );
         assert_eq!(by(AuditQuery { after: Some(audit[2].seq), ..full_audit_query() }).await, 3);
         store.close().await;
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_node_may_have_an_entry_at_once() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_new_node_may_have_an_entry_at_once(lab: SharedLab) {
         let store = lab.store().await;
         let stamp = stamp();
         let uuid = id().to_string();
@@ -205,13 +203,12 @@ async fn a_new_node_may_have_an_entry_at_once() {
         assert_invariants(&store.entries(&by_uuid(&uuid)).await.unwrap().unwrap());
         assert_eq!(store.history(&uuid, &full_history_query()).await.unwrap().len(), 1);
         store.close().await;
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn taken_values_reservations_and_unstorable_values_are_named() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn taken_values_reservations_and_unstorable_values_are_named(lab: SharedLab) {
         let store = lab.store().await;
         let instance = id().to_string();
         let taken = NodePatch::new().with(NodeColumn::InstanceUuid, instance.as_str());
@@ -251,13 +248,12 @@ async fn taken_values_reservations_and_unstorable_values_are_named() {
         assert!(store.node(&NodeKey::Name("N2".into()), &[]).await.unwrap().is_none());
         assert_eq!(lab.number("SELECT COUNT(*) FROM nodes").await, 4);
         store.close().await;
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_entry_that_another_service_ended_is_replaced_by_one_of_the_same_identity() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_entry_that_another_service_ended_is_replaced_by_one_of_the_same_identity(lab: SharedLab) {
         let store = lab.store().await;
         let uuid = make_node(&store, "n1").await;
         operate(&store, &uuid, &set("first"), &system(), &stamp_after(1)).await.unwrap();
@@ -272,13 +268,12 @@ async fn an_entry_that_another_service_ended_is_replaced_by_one_of_the_same_iden
         let actions: Vec<_> =
             store.audit(&full_audit_query()).await.unwrap().into_iter().map(|a| a.action).collect();
         assert_eq!(actions, ["maintenance.asserted", "maintenance.reconciled", "maintenance.asserted"]);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn faults_of_the_database_are_told_without_its_words() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn faults_of_the_database_are_told_without_its_words(lab: SharedLab) {
         let store = lab.store().await;
         let uuid = make_node(&store, "n1").await;
         lab.sql("DROP TABLE node_maintenance").await;
@@ -299,6 +294,5 @@ async fn faults_of_the_database_are_told_without_its_words() {
         // The connection still works.
         store.ping().await.unwrap();
         assert!(store.node(&by_uuid(&uuid), &[]).await.unwrap().is_some());
-    })
-    .await;
-}
+    }
+);

@@ -2,7 +2,7 @@
 
 use apelora_maintenance::{Operation, Scope};
 
-use crate::lab::{add, assert_invariants, by_uuid, make_node, on_every_engine, operate, stamp_after, system};
+use crate::lab::{SharedLab, add, assert_invariants, by_uuid, make_node, operate, stamp_after, system};
 
 /// What Ironic executes for `PUT …/maintenance`.
 const PUT: &str = "UPDATE nodes SET maintenance = TRUE, maintenance_reason = 'Alice: keep out'";
@@ -12,9 +12,9 @@ const POWER_FAILURE: &str =
 /// The SQL that Ironic runs to end maintenance: on `DELETE …/maintenance`, or when the BMC answers again.
 const CLEAR: &str = "UPDATE nodes SET maintenance = FALSE, maintenance_reason = NULL, fault = NULL";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_adds_an_entry_gets_that_entry_and_not_the_one_made_for_ironic() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn whoever_adds_an_entry_gets_that_entry_and_not_the_one_made_for_ironic(lab: SharedLab) {
         let store = lab.store().await;
         let uuid = make_node(&store, "n1").await;
         lab.sql(PUT).await;
@@ -27,13 +27,12 @@ async fn whoever_adds_an_entry_gets_that_entry_and_not_the_one_made_for_ironic()
         let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
         assert_invariants(&node);
         assert_eq!(node.node.maintenance_reason.as_deref(), Some("Alice: keep out"));
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_put_over_a_hold_outlives_the_hold() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_put_over_a_hold_outlives_the_hold(lab: SharedLab) {
         let store = lab.store().await;
         let uuid = make_node(&store, "n1").await;
         let stamp = stamp_after(1);
@@ -44,13 +43,12 @@ async fn a_put_over_a_hold_outlives_the_hold() {
         let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
         assert_invariants(&node);
         assert_eq!(node.node.maintenance_reason.as_deref(), Some("Alice: keep out"));
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fault_of_the_conductor_heals_and_leaves_only_the_hold() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_fault_of_the_conductor_heals_and_leaves_only_the_hold(lab: SharedLab) {
         let store = lab.store().await;
         let uuid = make_node(&store, "n1").await;
         lab.sql(POWER_FAILURE).await;
@@ -64,6 +62,5 @@ async fn a_fault_of_the_conductor_heals_and_leaves_only_the_hold() {
         assert_invariants(&node);
         assert_eq!(node.node.maintenance_reason.as_deref(), Some("operator_hold: mine"));
         assert_eq!(node.node.fault, None);
-    })
-    .await;
-}
+    }
+);

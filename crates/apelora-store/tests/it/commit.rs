@@ -5,14 +5,11 @@ use std::time::Duration;
 
 use apelora_lab::proxy::{CommitFault, Mode};
 use apelora_maintenance::{Denial, Operation, plan};
-use apelora_store::{
-    ChangeError, Engine, NodeChange, NodeColumn, NodePatch, Store, StoreError, with_deadline,
-};
+use apelora_store::{ChangeError, NodeChange, NodeColumn, NodePatch, Store, StoreError, with_deadline};
 use tokio::time::Instant;
 
 use crate::lab::{
-    Lab, add, assert_invariants, by_uuid, id, make_node, on_engine, on_every_engine, operate, set, stamp,
-    system,
+    Lab, SharedLab, add, assert_invariants, by_uuid, id, make_node, operate, set, stamp, system,
 };
 
 /// Sequences of COMMIT failures to inject. With every sequence, the change must be stored exactly once.
@@ -27,20 +24,14 @@ const FAULT_SEQUENCES: &[&[CommitFault]] = &[
     &[CommitFault::Conflict, CommitFault::Later],
 ];
 
-fn has_no_network(lab: &Lab) -> bool {
-    lab.engine == Engine::Sqlite
-}
-
 async fn count(lab: &Lab, table: &str) -> i64 {
     lab.number(&format!("SELECT COUNT(*) FROM {table}")).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_change_whose_commit_breaks_is_made_exactly_once() {
-    on_every_engine(|lab| async move {
-        if has_no_network(&lab) {
-            return;
-        }
+on_engines!(
+    [postgres, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_change_whose_commit_breaks_is_made_exactly_once(lab: SharedLab) {
         let direct = lab.store().await;
         let (proxy, proxied) = lab.proxy().await;
         let store = Store::connect(&proxied).await.unwrap();
@@ -71,13 +62,13 @@ async fn a_change_whose_commit_breaks_is_made_exactly_once() {
         assert_eq!((health.unanswered_commits, health.unknown_commits), (unanswered as u64, 0));
         let given_up = health.retries.deadlock + health.retries.serialization;
         assert_eq!(given_up, 2, "{:?}", health.retries);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_transaction_that_is_rolled_back_without_an_error_is_repeated_whole() {
-    on_engine(Engine::MariaDb, |lab| async move {
+on_engines!(
+    [mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_transaction_that_is_rolled_back_without_an_error_is_repeated_whole(lab: SharedLab) {
         let direct = lab.store().await;
         let (proxy, proxied) = lab.proxy().await;
         let store = Store::connect(&proxied).await.unwrap();
@@ -98,16 +89,13 @@ async fn a_transaction_that_is_rolled_back_without_an_error_is_repeated_whole() 
                 return;
             }
         }
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_node_whose_making_or_removal_breaks_is_made_or_removed_exactly_once() {
-    on_every_engine(|lab| async move {
-        if has_no_network(&lab) {
-            return;
-        }
+on_engines!(
+    [postgres, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_node_whose_making_or_removal_breaks_is_made_or_removed_exactly_once(lab: SharedLab) {
         let direct = lab.store().await;
         let (proxy, proxied) = lab.proxy().await;
         let store = Store::connect(&proxied).await.unwrap();
@@ -149,16 +137,13 @@ async fn a_node_whose_making_or_removal_breaks_is_made_or_removed_exactly_once()
             assert_eq!(count(&lab, "apelora_audit").await, audit + 1, "{faults:?}");
         }
         assert_eq!(count(&lab, "nodes").await, 0);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_name_that_another_took_meanwhile_is_still_a_conflict() {
-    on_every_engine(|lab| async move {
-        if has_no_network(&lab) {
-            return;
-        }
+on_engines!(
+    [postgres, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_name_that_another_took_meanwhile_is_still_a_conflict(lab: SharedLab) {
         let direct = lab.store().await;
         let (proxy, proxied) = lab.proxy().await;
         let store = Store::connect(&proxied).await.unwrap();
@@ -174,16 +159,13 @@ async fn a_name_that_another_took_meanwhile_is_still_a_conflict() {
             })
             .await;
         assert!(matches!(refused, Err(ChangeError::Conflict(c)) if c.value == "taken"));
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_server_that_stays_away_after_a_commit_makes_the_outcome_unknown() {
-    on_every_engine(|lab| async move {
-        if has_no_network(&lab) {
-            return;
-        }
+on_engines!(
+    [postgres, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_server_that_stays_away_after_a_commit_makes_the_outcome_unknown(lab: SharedLab) {
         let direct = lab.store().await;
         let (proxy, mut proxied) = lab.proxy().await;
         proxied.commit_budget = Duration::from_millis(500);
@@ -209,17 +191,14 @@ async fn a_server_that_stays_away_after_a_commit_makes_the_outcome_unknown() {
         assert_invariants(&node);
         assert_eq!(node.entries.len(), 1);
         operate(&store, &uuid, &set("x"), &system(), &crate::lab::stamp()).await.unwrap();
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_request_is_answered_by_its_deadline() {
-    const LIMIT: Duration = Duration::from_secs(2);
-    on_every_engine(|lab| async move {
-        if has_no_network(&lab) {
-            return;
-        }
+on_engines!(
+    [postgres, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_request_is_answered_by_its_deadline(lab: SharedLab) {
+        const LIMIT: Duration = Duration::from_secs(2);
         let direct = lab.store().await;
         let (proxy, proxied) = lab.proxy().await;
         let store = Store::connect(&proxied).await.unwrap();
@@ -245,16 +224,13 @@ async fn a_request_is_answered_by_its_deadline() {
         proxy.set(Mode::Forward);
         let node = direct.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
         assert_eq!(node.entries[0].reason.as_deref(), Some("before"));
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_frozen_process_loses_its_locks() {
-    on_every_engine(|lab| async move {
-        if has_no_network(&lab) {
-            return;
-        }
+on_engines!(
+    [postgres, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_frozen_process_loses_its_locks(lab: SharedLab) {
         let store = lab.store().await;
         let uuid = make_node(&store, "n1").await;
         let (has_locked, locked) = std::sync::mpsc::channel();
@@ -285,6 +261,5 @@ async fn a_frozen_process_loses_its_locks() {
         let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
         assert_invariants(&node);
         assert_eq!(node.entries.len(), 1 + usize::from(was_repeated));
-    })
-    .await;
-}
+    }
+);

@@ -13,17 +13,17 @@ use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use crate::lab::{
-    Lab, SharedLab, add, assert_invariants, authority, by_uuid, make_node, make_node_with, on_every_engine,
-    operate, set, stamp, stamp_after, system,
+    Lab, SharedLab, add, assert_invariants, authority, by_uuid, make_node, make_node_with, operate, set,
+    stamp, stamp_after, system,
 };
 
 async fn two_stores(lab: &Lab) -> [Store; 2] {
     [lab.store().await, lab.store().await]
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn of_64_identical_adds_one_succeeds_and_63_see_the_duplicate() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn of_64_identical_adds_one_succeeds_and_63_see_the_duplicate(lab: SharedLab) {
         let stores = two_stores(&lab).await;
         let uuid = make_node(&stores[0], "n1").await;
         let mut tasks = JoinSet::new();
@@ -45,14 +45,13 @@ async fn of_64_identical_adds_one_succeeds_and_63_see_the_duplicate() {
         assert!(duplicates.iter().all(|uuid| *uuid == committed[0]));
         assert_eq!(lab.number("SELECT COUNT(*) FROM node_history").await, 1);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_audit").await, 1);
-    })
-    .await;
-}
+    }
+);
 
-/// On SQLite these changes share commits, and a name that is taken shows only after the entry has been written.
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_change_that_fails_halfway_takes_no_concurrent_change_with_it() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    /// On SQLite these changes share commits, and a name that is taken shows only after the entry has been written.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_change_that_fails_halfway_takes_no_concurrent_change_with_it(lab: SharedLab) {
         let store = lab.store().await;
         make_node(&store, "taken").await;
         let mut uuids = Vec::new();
@@ -87,13 +86,12 @@ async fn a_change_that_fails_halfway_takes_no_concurrent_change_with_it() {
         for table in ["node_maintenance", "node_history", "apelora_audit"] {
             assert_eq!(lab.number(&format!("SELECT COUNT(*) FROM {table}")).await, 24, "{table}");
         }
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test]
-async fn a_change_with_no_time_left_for_its_commit_is_not_stored() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_change_with_no_time_left_for_its_commit_is_not_stored(lab: SharedLab) {
         let store = lab.store().await;
         let uuid = make_node(&store, "n1").await;
         // The last second of a request is reserved for the commit.
@@ -102,9 +100,8 @@ async fn a_change_with_no_time_left_for_its_commit_is_not_stored() {
             apelora_store::with_deadline(deadline, operate(&store, &uuid, &work, &system(), &stamp())).await;
         assert!(matches!(result, Err(ChangeError::Unavailable(_))), "{result:?}");
         assert_eq!(lab.number("SELECT COUNT(*) FROM node_maintenance").await, 0);
-    })
-    .await;
-}
+    }
+);
 
 /// A random number generator with a fixed sequence.
 struct SeededRng(u64);
@@ -177,9 +174,9 @@ async fn consistency_summary(lab: &Lab) -> Vec<String> {
     lab.texts(&format!("SELECT {}", concat([flag, rows, &cast(&balance), &cast(&audited)]))).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn after_thousands_of_changes_at_once_everything_agrees_with_the_planner_replayed() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn after_thousands_of_changes_at_once_everything_agrees_with_the_planner_replayed(lab: SharedLab) {
         let stores = two_stores(&lab).await;
         let uuid = make_node(&stores[0], "n1").await;
         let known = Arc::new(Mutex::new(Vec::new()));
@@ -270,13 +267,12 @@ async fn after_thousands_of_changes_at_once_everything_agrees_with_the_planner_r
             stores.iter().map(|s| s.health().retries).collect::<Vec<_>>(),
         );
         assert!(committed.len() > 500 && reads.0 > 10 && reads.1 > 10);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn two_authorities_at_once_both_hold_a_hundred_times() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn two_authorities_at_once_both_hold_a_hundred_times(lab: SharedLab) {
         let stores = two_stores(&lab).await;
         for round in 0..100 {
             let fields = NodePatch::new().with(NodeColumn::Owner, "p1").with(NodeColumn::Lessee, "p2");
@@ -300,13 +296,12 @@ async fn two_authorities_at_once_both_hold_a_hundred_times() {
                 stores[1].history(&uuid, &HistoryQuery { sort, marker: None, limit: 10 }).await.unwrap();
             assert_eq!(history.len(), 2);
         }
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn callers_that_go_away_leave_nothing_half_done_and_no_connection_blocked() {
-    on_every_engine(|lab: SharedLab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn callers_that_go_away_leave_nothing_half_done_and_no_connection_blocked(lab: SharedLab) {
         let stores = two_stores(&lab).await;
         let uuid = make_node(&stores[0], "n1").await;
         let mut tasks = JoinSet::new();
@@ -348,6 +343,5 @@ async fn callers_that_go_away_leave_nothing_half_done_and_no_connection_blocked(
         let summary = consistency_summary(&lab).await.remove(0);
         assert_eq!(summary, "1 1 0 0");
         assert_invariants(&stores[0].entries(&by_uuid(&uuid)).await.unwrap().unwrap());
-    })
-    .await;
-}
+    }
+);

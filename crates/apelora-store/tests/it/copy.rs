@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use apelora_store::{CopyError, CopyProgress, CopyReport, Engine, Store};
 
-use crate::lab::{Lab, SharedLab, make_node, on_engine, on_every_engine, stamp};
+use crate::lab::{Lab, SharedLab, make_node, on_engine, stamp};
 
 /// Texts that fit into the shortest column, and that collations, padding or escaping could change.
 const TEXTS: [&str; 4] = ["a", "A ", "é\u{1f4a5}\\''\"\r\n", "{\"b\": 1.0}"];
@@ -17,21 +17,13 @@ async fn refusal(source: &Lab, target: &Lab) -> String {
     copy(source, target).await.unwrap_err().to_string()
 }
 
-/// Runs a test with an SQLite source that has the node n1, and a new target on every engine.
-async fn to_every_engine<F: Future<Output = ()>>(test: impl Fn(SharedLab, SharedLab) -> F) {
-    let test = &test;
-    on_every_engine(|target| {
-        on_engine(Engine::Sqlite, move |source| {
-            let target = target.clone();
-            async move {
-                let store = source.store().await;
-                make_node(&store, "n1").await;
-                store.close().await;
-                test(source, target).await;
-            }
-        })
-    })
-    .await;
+/// Creates an SQLite database that has the node n1.
+async fn sqlite_source() -> Lab {
+    let source = Lab::sqlite().await;
+    let store = source.store().await;
+    make_node(&store, "n1").await;
+    store.close().await;
+    source
 }
 
 /// Returns the tables of an SQLite file, as its own catalogue lists them.
@@ -90,12 +82,10 @@ async fn dump(lab: &Lab) -> BTreeMap<String, Vec<String>> {
     dump
 }
 
-/// Copies `source` to the first configured engine of `route`, that copy to the next, and so on.
+/// Copies `source` to the first engine of `route`, that copy to the next, and so on.
 async fn copy_along(source: &Lab, route: &[Engine], original: &BTreeMap<String, Vec<String>>) {
     let Some((engine, rest)) = route.split_first() else { return };
-    let is_configured = &std::cell::Cell::new(false);
     on_engine(*engine, |target| async move {
-        is_configured.set(true);
         let report = copy(source, &target).await.unwrap();
         assert!(!report.was_equal && report.foreign_tables.is_empty());
         let counts = original.iter().map(|(table, rows)| (table.clone(), rows.len() as u64));
@@ -109,29 +99,46 @@ async fn copy_along(source: &Lab, route: &[Engine], original: &BTreeMap<String, 
         assert_eq!(target.number("SELECT MAX(seq) FROM apelora_hold_event").await, 1301);
     })
     .await;
-    if !is_configured.get() {
-        Box::pin(copy_along(source, rest, original)).await;
-    }
+}
+
+/// Fills an SQLite database, and copies it along `route`. The routes of the three tests below contain each of the nine
+/// pairs of engines once.
+async fn check_route(route: &[Engine]) {
+    let original = Lab::sqlite().await;
+    Store::upgrade(&original.config).await.unwrap();
+    fill(&original).await;
+    let before = dump(&original).await;
+    copy_along(&original, route, &before).await;
+    assert!(dump(&original).await == before, "the source was changed");
 }
 
 #[tokio::test]
 async fn every_value_and_counter_survives_every_pair_of_engines() {
-    use Engine::{MariaDb, Postgres, Sqlite};
-    on_engine(Sqlite, |original| async move {
-        Store::upgrade(&original.config).await.unwrap();
-        fill(&original).await;
-        let before = dump(&original).await;
-        // Each of the nine pairs occurs once.
-        let route = [Sqlite, Postgres, Postgres, MariaDb, MariaDb, Sqlite, MariaDb, Postgres, Sqlite];
-        copy_along(&original, &route, &before).await;
-        assert!(dump(&original).await == before, "the source was changed");
-    })
-    .await;
+    check_route(&[Engine::Sqlite]).await;
 }
 
-#[tokio::test]
-async fn a_prepared_target_is_filled_and_works_and_one_with_data_is_refused() {
-    to_every_engine(|source, target| async move {
+mod every_value_and_counter_survives_every_pair_of_engines {
+    use apelora_store::Engine::{MariaDb, Postgres, Sqlite};
+
+    use super::check_route;
+
+    #[tokio::test]
+    #[ignore = "needs a MariaDB server; scripts/test rust"]
+    async fn on_mariadb() {
+        check_route(&[MariaDb, MariaDb, Sqlite]).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "needs a PostgreSQL and a MariaDB server; scripts/test rust"]
+    async fn on_postgres_and_mariadb() {
+        check_route(&[Postgres, Postgres, MariaDb, Postgres, Sqlite]).await;
+    }
+}
+
+on_every_engine!(
+    #[tokio::test]
+    async fn a_prepared_target_is_filled_and_works_and_one_with_data_is_refused(target: SharedLab) {
+        let source = sqlite_source().await;
         let store = target.store().await;
         store.backfill(10, &mut stamp, &mut |_| ()).await.unwrap();
         store.close().await;
@@ -147,13 +154,15 @@ async fn a_prepared_target_is_filled_and_works_and_one_with_data_is_refused() {
         );
         assert_eq!(target.texts("SELECT name FROM nodes ORDER BY id").await, ["n1", "n2"]);
         assert!(Store::status(&target.config).await.unwrap().usable);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test]
-async fn a_target_with_another_programs_table_gets_no_schema_but_half_a_schema_is_completed() {
-    to_every_engine(|source, target| async move {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_target_with_another_programs_table_gets_no_schema_but_half_a_schema_is_completed(
+        target: SharedLab,
+    ) {
+        let source = sqlite_source().await;
         target.sql("CREATE TABLE invoices (id INTEGER)").await;
         assert!(refusal(&source, &target).await.contains("has the table invoices"));
         assert_eq!(Store::status(&target.config).await.unwrap().current, 0);
@@ -161,13 +170,12 @@ async fn a_target_with_another_programs_table_gets_no_schema_but_half_a_schema_i
         Store::upgrade_to(&target.config, Some(4)).await.unwrap();
         copy(&source, &target).await.unwrap();
         assert_eq!(target.texts("SELECT name FROM nodes").await, ["n1"]);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test]
-async fn a_source_that_is_in_use_or_ironics_or_newer_is_refused() {
-    on_every_engine(|source| async move {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_source_that_is_in_use_or_ironics_or_newer_is_refused(source: SharedLab) {
         let target = source.sibling().await;
         let store = source.store().await;
         assert!(refusal(&source, &source).await.contains("the same database"));
@@ -183,9 +191,8 @@ async fn a_source_that_is_in_use_or_ironics_or_newer_is_refused() {
         assert!(refusal(&source, &target).await.contains("is Ironic's"));
         assert_eq!(Store::status(&target.config).await.unwrap().current, 0);
         target.remove().await;
-    })
-    .await;
-}
+    }
+);
 
 /// Copies, and runs `interfere` to its end as soon as the first rows are written or compared.
 async fn copy_disturbed(
@@ -218,9 +225,10 @@ async fn assert_unusable(target: &Lab) {
     }
 }
 
-#[tokio::test]
-async fn a_disturbed_copy_leaves_an_unusable_target_and_can_be_repeated() {
-    to_every_engine(|source, target| async move {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_disturbed_copy_leaves_an_unusable_target_and_can_be_repeated(target: SharedLab) {
+        let source = sqlite_source().await;
         let rename = async { _ = source.sql("UPDATE nodes SET name = 'renamed'").await };
         let failure = copy_disturbed(&source, &target, false, rename).await;
         assert!(failure.contains("the source changed"), "{failure}");
@@ -245,13 +253,13 @@ async fn a_disturbed_copy_leaves_an_unusable_target_and_can_be_repeated() {
         assert!(failure.contains("another copy has taken over"), "{failure}");
         assert_eq!(target.texts("SELECT name FROM nodes ORDER BY id").await, ["renamed", "n2"]);
         assert!(Store::status(&target.config).await.unwrap().usable);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test]
-async fn a_value_that_cannot_be_copied_is_named_by_table_and_row() {
-    to_every_engine(|source, target| async move {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_value_that_cannot_be_copied_is_named_by_table_and_row(target: SharedLab) {
+        let source = sqlite_source().await;
         source.sql("INSERT INTO nodes (id, uuid) VALUES (7, 'seven'), (8, 'eight')").await;
         let mut cases = vec![("conductor_affinity", "'many'"), ("created_at", "'yesterday'")];
         cases.extend(match target.engine {
@@ -272,6 +280,5 @@ async fn a_value_that_cannot_be_copied_is_named_by_table_and_row() {
         }
         copy(&source, &target).await.unwrap();
         assert_eq!(target.number("SELECT COUNT(*) FROM nodes").await, 3);
-    })
-    .await;
-}
+    }
+);

@@ -2,7 +2,7 @@
 
 use apelora_store::{Engine, EntryQuery, EntryWithNode, Store};
 
-use crate::lab::{Lab, numbers, on_every_engine};
+use crate::lab::{Lab, SharedLab, numbers};
 
 /// Returns a page of entries, of which every one is accepted.
 pub async fn all_entries(store: &Store, query: &EntryQuery) -> Vec<EntryWithNode> {
@@ -71,9 +71,9 @@ fn multiples(divisor: i64) -> Vec<i64> {
     numbers
 }
 
-#[tokio::test]
-async fn entries_are_offered_once_and_in_order_until_enough_are_accepted() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test]
+    async fn entries_are_offered_once_and_in_order_until_enough_are_accepted(lab: SharedLab) {
         let store = lab.store().await;
         seed(&lab).await;
         let numbers = |entries: &[EntryWithNode]| entries.iter().map(number).collect::<Vec<_>>();
@@ -104,13 +104,12 @@ async fn entries_are_offered_once_and_in_order_until_enough_are_accepted() {
             assert_eq!((&found, offered), (&rare, every.len()), "{limit}");
         }
         assert_eq!(all_entries(&store, &EntryQuery::default()).await, []);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test]
-async fn holds_without_a_flag_are_counted_without_reading_all_nodes() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test]
+    async fn holds_without_a_flag_are_counted_without_reading_all_nodes(lab: SharedLab) {
         let store = lab.store().await;
         seed(&lab).await;
         assert_eq!(store.count_holds_without_flag().await.unwrap(), 0);
@@ -123,6 +122,5 @@ async fn holds_without_a_flag_are_counted_without_reading_all_nodes() {
         let plan = store.explain_holds_without_flag().await.unwrap();
         assert!(plan.contains("apelora_nodes_maintenance_idx"), "{plan}");
         assert!(!plan.contains("SCAN nodes") && !plan.contains("Seq Scan on nodes"), "{plan}");
-    })
-    .await;
-}
+    }
+);

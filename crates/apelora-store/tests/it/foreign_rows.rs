@@ -6,12 +6,13 @@ use apelora_maintenance::Operation;
 use apelora_store::{ChangeError, Engine, NodeColumn, StoreError};
 
 use crate::lab::{
-    add, assert_invariants, by_uuid, make_node, on_every_engine, operate, set, stamp, stamp_after, system,
+    SharedLab, add, assert_invariants, by_uuid, make_node, on_engine, operate, set, stamp, stamp_after,
+    system,
 };
 
-#[tokio::test]
-async fn entries_are_released_however_their_uuid_is_spelled() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test]
+    async fn entries_are_released_however_their_uuid_is_spelled(lab: SharedLab) {
         let store = lab.store().await;
         for operation in [None, Some(Operation::ReleaseAll)] {
             let uuid = make_node(&store, if operation.is_some() { "all" } else { "one" }).await;
@@ -26,13 +27,12 @@ async fn entries_are_released_however_their_uuid_is_spelled() {
             assert_eq!(lab.number("SELECT COUNT(*) FROM node_maintenance").await, 0);
             assert_invariants(&store.entries(&by_uuid(&uuid)).await.unwrap().unwrap());
         }
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test]
-async fn an_entry_that_could_not_be_found_again_stops_the_change_and_is_named() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test]
+    async fn an_entry_that_could_not_be_found_again_stops_the_change_and_is_named(lab: SharedLab) {
         let store = lab.store().await;
         let uuid = make_node(&store, "n").await;
         operate(&store, &uuid, &add("operator_hold", None), &system(), &stamp()).await.unwrap();
@@ -44,17 +44,13 @@ async fn an_entry_that_could_not_be_found_again_stops_the_change_and_is_named() 
             let up = lab.number("SELECT COUNT(*) FROM nodes WHERE maintenance").await;
             assert_eq!((up, lab.number("SELECT COUNT(*) FROM node_maintenance").await), (1, 1));
         }
-    })
-    .await;
-}
+    }
+);
 
 #[tokio::test]
 async fn a_value_that_cannot_be_read_is_named_with_its_row() {
-    on_every_engine(|lab| async move {
-        if lab.engine != Engine::Sqlite {
-            // The other engines store any value that the column's type allows.
-            return;
-        }
+    // The other engines store any value that the column's type allows.
+    on_engine(Engine::Sqlite, |lab| async move {
         let store = lab.store().await;
         let uuid = make_node(&store, "n").await;
         let columns = [NodeColumn::Uuid, NodeColumn::UpdatedAt, NodeColumn::Owner];

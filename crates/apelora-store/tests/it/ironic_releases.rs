@@ -7,9 +7,9 @@ use apelora_store::{
     NodePatch, NodeQuery, Store, Unstorable,
 };
 
-use crate::adopt::on_ironics_engines;
 use crate::lab::{
-    Lab, add, authority, by_uuid, make_node, make_node_with, operate, read_nodes, stamp, stamp_after,
+    Lab, SharedLab, add, authority, by_uuid, make_node, make_node_with, operate, read_nodes, stamp,
+    stamp_after,
 };
 use crate::schema::{catalogue, ironic_schema};
 
@@ -54,9 +54,10 @@ async fn hold(store: &Store, uuid: &str, entry_type: &str, secs: i64) {
     operate(store, uuid, &add(entry_type, None), &actor, &stamp_after(secs)).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn columns_that_an_old_ironic_lacks_are_null_and_are_not_added() {
-    on_ironics_engines(|lab| async move {
+on_engines!(
+    [sqlite, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn columns_that_an_old_ironic_lacks_are_null_and_are_not_added(lab: SharedLab) {
         ironic_2024_1(&lab).await;
         // Not even an index of Ironic's is added.
         let on_table = if lab.engine == Engine::MariaDb { " ON nodes" } else { "" };
@@ -117,13 +118,13 @@ async fn columns_that_an_old_ironic_lacks_are_null_and_are_not_added() {
         store.close().await;
         Store::remove_from_ironic(&lab.config).await.unwrap();
         assert_eq!(catalogue(&lab).await, before);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn columns_that_an_upgrade_of_ironic_adds_are_used_without_a_restart() {
-    on_ironics_engines(|lab| async move {
+on_engines!(
+    [sqlite, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn columns_that_an_upgrade_of_ironic_adds_are_used_without_a_restart(lab: SharedLab) {
         ironic_2024_1(&lab).await;
         let store = lab.store().await;
         let uuid = make_node(&store, "n1").await;
@@ -143,13 +144,13 @@ async fn columns_that_an_upgrade_of_ironic_adds_are_used_without_a_restart() {
         assert_eq!(lab.texts("SELECT project FROM node_history ORDER BY id").await, ["NULL", "ops"]);
         // The old services of Ironic may still run.
         assert_eq!(lab.texts("SELECT version FROM node_history").await, ["1.0"; 2]);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_ironic_before_2024_1_is_refused_untouched() {
-    on_ironics_engines(|lab| async move {
+on_engines!(
+    [sqlite, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_ironic_before_2024_1_is_refused_untouched(lab: SharedLab) {
         ironic_2024_1(&lab).await;
         for change in [
             "UPDATE alembic_version SET version_num = 'aa2384fee727'",
@@ -162,13 +163,13 @@ async fn an_ironic_before_2024_1_is_refused_untouched() {
             }
             assert_eq!(catalogue(&lab).await, before);
         }
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ironics_own_table_of_entries_is_neither_used_nor_dropped() {
-    on_ironics_engines(|lab| async move {
+on_engines!(
+    [sqlite, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn ironics_own_table_of_entries_is_neither_used_nor_dropped(lab: SharedLab) {
         ironic_at(&lab, "0123456789ab").await;
         lab.sql(IRONICS_TABLE).await;
         let before = catalogue(&lab).await;
@@ -191,13 +192,13 @@ async fn ironics_own_table_of_entries_is_neither_used_nor_dropped() {
         Store::remove_from_ironic(&lab.config).await.unwrap();
         assert_eq!(catalogue(&lab).await, before);
         assert_eq!(lab.number("SELECT count(*) FROM node_maintenance").await, 1);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_interrupted_adoption_is_undone_and_other_tables_stay() {
-    on_ironics_engines(|lab| async move {
+on_engines!(
+    [sqlite, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_interrupted_adoption_is_undone_and_other_tables_stay(lab: SharedLab) {
         ironic_2024_1(&lab).await;
         lab.sql("CREATE TABLE apelora_audit_backup (seq INTEGER)").await;
         let before = catalogue(&lab).await;
@@ -212,13 +213,13 @@ async fn an_interrupted_adoption_is_undone_and_other_tables_stay() {
             Store::remove_from_ironic(&lab.config).await.unwrap();
             assert_eq!(catalogue(&lab).await, before, "from version {version}");
         }
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_undo_needs_to_know_apeloras_schema_but_not_ironics() {
-    on_ironics_engines(|lab| async move {
+on_engines!(
+    [sqlite, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_undo_needs_to_know_apeloras_schema_but_not_ironics(lab: SharedLab) {
         ironic_at(&lab, "0123456789ab").await;
         lab.store().await.close().await;
         lab.sql("ALTER TABLE nodes DROP COLUMN maintenance_reason").await;
@@ -232,6 +233,5 @@ async fn an_undo_needs_to_know_apeloras_schema_but_not_ironics() {
         let left: Vec<_> =
             catalogue(&lab).await.into_iter().filter(|line| line.contains("apelora_")).collect();
         assert_eq!(left, [""; 0]);
-    })
-    .await;
-}
+    }
+);

@@ -1,4 +1,4 @@
-//! Creates a database for each test, on every configured engine.
+//! Creates a database for each test.
 
 use std::future::Future;
 use std::path::{Path, PathBuf};
@@ -34,26 +34,18 @@ fn env_var(name: &str) -> Option<String> {
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
-/// Runs a test with a new database on every engine. The database is deleted if the test passes.
-pub async fn on_every_engine<F: Future<Output = ()>>(test: impl Fn(SharedLab) -> F) {
-    for engine in [Engine::Sqlite, Engine::Postgres, Engine::MariaDb] {
-        on_engine(engine, &test).await;
-    }
-}
-
-/// Runs a test with a new database on `engine`. Skips the test if that engine is not configured.
-pub async fn on_engine<F: Future<Output = ()>>(engine: Engine, test: impl Fn(SharedLab) -> F) {
+/// Runs a test with a new database on `engine`. The database is deleted if the test passes.
+///
+/// Panics if `engine` needs a server whose URL is not set.
+pub async fn on_engine<F: Future<Output = ()>>(engine: Engine, test: impl FnOnce(SharedLab) -> F) {
     let variable = match engine {
-        Engine::Sqlite => "",
-        Engine::Postgres => "APELORA_TEST_POSTGRES_URL",
-        Engine::MariaDb => "APELORA_TEST_MARIADB_URL",
+        Engine::Sqlite => None,
+        Engine::Postgres => Some("APELORA_TEST_POSTGRES_URL"),
+        Engine::MariaDb => Some("APELORA_TEST_MARIADB_URL"),
     };
-    let admin = if variable.is_empty() { None } else { env_var(variable) };
-    if admin.is_none() && !variable.is_empty() {
-        println!("{engine} was not given: {variable} is not set");
-        return;
-    }
-    println!("on {engine}");
+    let admin = variable.map(|variable| {
+        env_var(variable).unwrap_or_else(|| panic!("{variable} is not set: run scripts/test rust"))
+    });
     let lab = std::sync::Arc::new(Lab::new(engine, admin).await);
     test(lab.clone()).await;
     lab.remove().await;
@@ -76,6 +68,11 @@ impl Lab {
         };
         let config = StoreConfig::new(DatabaseUrl::parse(&url).unwrap());
         Self { engine, config, url, admin, name, _folder: folder }
+    }
+
+    /// Creates an empty SQLite database, which is deleted on drop.
+    pub async fn sqlite() -> Self {
+        Self::new(Engine::Sqlite, None).await
     }
 
     /// Creates another empty database on the same engine. The caller must delete it.
@@ -112,11 +109,6 @@ impl Lab {
     /// Runs a statement directly, as another service would.
     pub async fn sql(&self, statement: &str) -> u64 {
         execute(self.engine, &self.url, statement).await
-    }
-
-    /// Whether the server behind MariaDB's URL is MySQL.
-    pub async fn is_mysql(&self) -> bool {
-        self.engine == Engine::MariaDb && !self.texts("SELECT VERSION()").await[0].contains("MariaDB")
     }
 
     /// Binds every stored member to the node of the same name, as the BMC map would.

@@ -1,7 +1,10 @@
-//! Tests of the store on SQLite, and on PostgreSQL and MariaDB if servers are configured.
+//! Tests of the store on SQLite, PostgreSQL and MariaDB. Those that need a database server are ignored by default.
 
 // This crate contains only tests and their helpers, which may panic.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)]
+
+#[macro_use]
+mod engines;
 
 mod adopt;
 mod backfill;

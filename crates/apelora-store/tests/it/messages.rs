@@ -8,7 +8,7 @@ use apelora_store::{
 };
 use futures_util::future::join_all;
 
-use crate::lab::{add, make_node, on_every_engine, operate, stamp, system};
+use crate::lab::{SharedLab, add, make_node, operate, stamp, system};
 
 /// Longer than any test runs, so that only a shifted clock ends a pause.
 const LONG: Duration = Duration::from_secs(1_800);
@@ -70,9 +70,9 @@ fn failed() -> AttemptResult {
     AttemptResult { error: Some("HTTP 503".to_owned()), failing: true, pause: LONG, ..DELIVERED }
 }
 
-#[tokio::test]
-async fn of_several_servers_one_queues_and_one_sends() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test]
+    async fn of_several_servers_one_queues_and_one_sends(lab: SharedLab) {
         let store = lab.store().await;
         let (a, b) = (add_target(&store, "a", true).await, add_target(&store, "b", false).await);
         let same = announcement(&store, &[&a, &b], &["first 🔥", "second"]).await;
@@ -94,13 +94,12 @@ async fn of_several_servers_one_queues_and_one_sends() {
         assert_eq!(claim(&store, &a).await, None);
         let (a, b) = (target(&store, "a").await, target(&store, "b").await);
         assert_eq!((a.waiting, a.delivered_at.is_some(), b.waiting, b.delivered_at), (0, true, 2, None));
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test]
-async fn an_expired_claim_is_taken_over_and_its_late_failure_is_ignored() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test]
+    async fn an_expired_claim_is_taken_over_and_its_late_failure_is_ignored(lab: SharedLab) {
         let store = lab.store().await;
         let a = add_target(&store, "a", true).await;
         queue(&store, &[&a], &["first"]).await;
@@ -112,13 +111,12 @@ async fn an_expired_claim_is_taken_over_and_its_late_failure_is_ignored() {
         store.record_attempt(&old, &AttemptResult { pause: Duration::ZERO, ..failed() }).await.unwrap();
         let now = target(&store, "a").await;
         assert_eq!((now.is_due, now.error, now.waiting), (false, None, 1));
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test]
-async fn a_good_test_ends_a_pause_but_not_a_claim() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_good_test_ends_a_pause_but_not_a_claim(lab: SharedLab) {
         let store = lab.store().await;
         let a = add_target(&store, "a", true).await;
         queue(&store, &[&a], &["first"]).await;
@@ -146,13 +144,12 @@ async fn a_good_test_ends_a_pause_but_not_a_claim() {
         store.record_target_works(a.id).await.unwrap();
         let now = target(&store, "a").await;
         assert_eq!((now.is_due, now.failing, now.error, now.waiting), (true, false, None, 1));
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test]
-async fn hold_events_are_stored_only_for_a_listener_and_end_with_their_message() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test]
+    async fn hold_events_are_stored_only_for_a_listener_and_end_with_their_message(lab: SharedLab) {
         let store = lab.store().await;
         let events = async || {
             let stored = store.announcer_state(100).await.unwrap().hold_events;
@@ -183,13 +180,12 @@ async fn hold_events_are_stored_only_for_a_listener_and_end_with_their_message()
         store.shift_clock(2 * LONG);
         assert_eq!(store.prune_outbox(LONG).await.unwrap(), 3);
         assert_eq!((events().await, target(&store, "all").await.waiting), (vec![], 0));
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test]
-async fn a_removed_target_takes_its_messages_along_and_no_secret_is_audited() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_removed_target_takes_its_messages_along_and_no_secret_is_audited(lab: SharedLab) {
         let store = lab.store().await;
         let a = add_target(&store, "a", true).await;
         assert!(!store.add_target(&settings("a", false), &system(), &stamp()).await.unwrap());
@@ -205,13 +201,12 @@ async fn a_removed_target_takes_its_messages_along_and_no_secret_is_audited() {
         let actions: Vec<_> = rows.iter().map(|row| row.action.as_str()).collect();
         assert_eq!(actions, ["notify.target.added", "notify.target.removed"]);
         assert!(!format!("{rows:?} {a:?}").contains("SECRET"));
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test]
-async fn a_call_ends_a_pause_once_but_no_claim_and_none_that_the_target_has_asked_for() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_call_ends_a_pause_once_but_no_claim_and_none_that_the_target_has_asked_for(lab: SharedLab) {
         let store = lab.store().await;
         let a = add_target(&store, "a", true).await;
         queue(&store, &[&a], &["first"]).await;
@@ -229,13 +224,12 @@ async fn a_call_ends_a_pause_once_but_no_claim_and_none_that_the_target_has_aske
         store.record_attempt(&claim(&store, &a).await.unwrap(), &busy).await.unwrap();
         queue(&store, &[&a], &["call"]).await;
         assert_eq!(claim(&store, &a).await, None);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test]
-async fn a_call_ends_no_pause_of_an_older_program() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_call_ends_no_pause_of_an_older_program(lab: SharedLab) {
         let store = lab.store().await;
         let a = add_target(&store, "a", true).await;
         queue(&store, &[&a], &["first"]).await;
@@ -243,13 +237,12 @@ async fn a_call_ends_no_pause_of_an_older_program() {
         lab.sql("UPDATE apelora_target SET pause = NULL, is_pause_asked = NULL").await;
         queue(&store, &[&a], &["call"]).await;
         assert_eq!(claim(&store, &a).await, None);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test]
-async fn a_clock_that_is_set_back_lengthens_no_pause_and_no_claim() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_clock_that_is_set_back_lengthens_no_pause_and_no_claim(lab: SharedLab) {
         let store = lab.store().await;
         let a = add_target(&store, "a", true).await;
         queue(&store, &[&a], &["first"]).await;
@@ -261,26 +254,24 @@ async fn a_clock_that_is_set_back_lengthens_no_pause_and_no_claim() {
             lab.sql("UPDATE apelora_target SET due_at = due_at + 600000000").await;
             assert!(target(&store, "a").await.is_due);
         }
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test]
-async fn a_marked_message_is_found_behind_any_pile() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test]
+    async fn a_marked_message_is_found_behind_any_pile(lab: SharedLab) {
         let store = lab.store().await;
         let a = add_target(&store, "a", true).await;
         queue(&store, &[&a], &[&["old"; 120][..], &["a \"mark", "new", "another"]].concat()).await;
         let found = store.waiting_messages(a.id, &["\"mark", "other"]).await.unwrap();
         let texts: Vec<_> = found.iter().map(|waiting| waiting.message.as_str()).collect();
         assert_eq!(texts, [&["old"; 100][..], &["a \"mark", "another"]].concat());
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_delivery_is_audited_once_for_each_incident() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_delivery_is_audited_once_for_each_incident(lab: SharedLab) {
         let store = lab.store().await;
         let pager = add_target(&store, "pager", true).await;
         queue(&store, &[&pager], &["one"]).await;
@@ -302,6 +293,5 @@ async fn a_delivery_is_audited_once_for_each_incident() {
             lab.number("SELECT COUNT(*) FROM apelora_audit WHERE action = 'notify.message.delivered'").await,
             2
         );
-    })
-    .await;
-}
+    }
+);

@@ -8,7 +8,7 @@ use apelora_store::{
 };
 
 use crate::lab::{
-    Lab, as_mariadb, id, make_node_with, on_every_engine, operate, read_nodes, set, stamp_after, system,
+    Lab, SharedLab, as_mariadb, id, make_node_with, operate, read_nodes, set, stamp_after, system,
 };
 
 const NODES: usize = 5_000;
@@ -85,9 +85,9 @@ async fn pages(store: &Store, query: &NodeQuery) -> Vec<NodeRow> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pages_through_5000_nodes_miss_none_and_repeat_none_in_every_order() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn pages_through_5000_nodes_miss_none_and_repeat_none_in_every_order(lab: SharedLab) {
         let store = lab.store().await;
         seed(&lab).await;
         let columns = [
@@ -128,13 +128,12 @@ async fn pages_through_5000_nodes_miss_none_and_repeat_none_in_every_order() {
         assert_eq!(found.len(), wanted);
         let unknown = NodeQuery { marker: Some(id().to_string()), ..NodeQuery::new(&columns, 7) };
         assert!(matches!(read_nodes(&store, &unknown).await, Err(StoreError::UnknownMarker(_))));
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn filters_of_indexed_columns_use_their_indexes() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn filters_of_indexed_columns_use_their_indexes(lab: SharedLab) {
         let store = lab.store().await;
         seed(&lab).await;
         for (filter, index) in [
@@ -187,13 +186,12 @@ async fn filters_of_indexed_columns_use_their_indexes() {
             };
             assert!(!sorts && (seeks || marker.is_none()), "{}: {plan}", lab.engine);
         }
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_page_sorted_by_name_searches_the_index_of_names() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_page_sorted_by_name_searches_the_index_of_names(lab: SharedLab) {
         let store = lab.store().await;
         seed(&lab).await;
         for direction in [Direction::Ascending, Direction::Descending] {
@@ -217,13 +215,12 @@ async fn a_page_sorted_by_name_searches_the_index_of_names() {
                 assert!(uses_names && !plan.contains(reads_all), "{} {direction:?}: {plan}", lab.engine);
             }
         }
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_filter_finds_what_it_says() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn every_filter_finds_what_it_says(lab: SharedLab) {
         let store = lab.store().await;
         let patch = NodePatch::new;
         for (name, fields) in [
@@ -288,13 +285,12 @@ async fn every_filter_finds_what_it_says() {
         // Without columns, the result still has one row for each node.
         assert_eq!(read_nodes(&store, &NodeQuery::new(&[], 100)).await.unwrap().len(), 5);
         assert_eq!(read_nodes(&store, &NodeQuery::new(&[], 0)).await.unwrap().len(), 0);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn history_is_paged_in_every_order() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn history_is_paged_in_every_order(lab: SharedLab) {
         let store = lab.store().await;
         let uuid = make_node_with(&store, "n1", NodePatch::new()).await;
         for i in 0..25 {
@@ -324,6 +320,5 @@ async fn history_is_paged_in_every_order() {
         assert!(actual.iter().enumerate().all(|(i, event)| event.ends_with(&format!(": {i}"))), "{actual:?}");
         let unknown = read(by_time, Some(id().to_string()), 4).await;
         assert!(matches!(unknown, Err(StoreError::UnknownMarker(_))));
-    })
-    .await;
-}
+    }
+);

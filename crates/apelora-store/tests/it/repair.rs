@@ -6,8 +6,8 @@ use time::Duration;
 use tokio::task::JoinSet;
 
 use crate::lab::{
-    Lab, START, add, assert_invariants, by_uuid, make_node, numbers, on_every_engine, operate, set,
-    stamp_after, stamp_at, system,
+    Lab, START, SharedLab, add, assert_invariants, by_uuid, make_node, numbers, operate, set, stamp_after,
+    stamp_at, system,
 };
 
 async fn repair(store: &Store) -> BackfillReport {
@@ -23,9 +23,9 @@ async fn make_node_after(store: &Store, name: &str, operations: &[Operation]) ->
     uuid
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_change_by_another_service_is_found_and_repaired_once() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn each_change_by_another_service_is_found_and_repaired_once(lab: SharedLab) {
         let store = lab.store().await;
         let fault = || Operation::AssertFault {
             kind: FaultKind::PowerFailure,
@@ -89,18 +89,17 @@ async fn each_change_by_another_service_is_found_and_repaired_once() {
         }
         assert_eq!(store.health().flags_raised, 2);
         assert_eq!(store.count_holds_without_flag().await.unwrap(), 0);
-    })
-    .await;
-}
+    }
+);
 
 async fn records(lab: &Lab) -> (i64, i64) {
     let audit = "SELECT COUNT(*) FROM apelora_audit WHERE action = 'maintenance.reconciled'";
     (lab.number(audit).await, lab.number("SELECT COUNT(*) FROM node_history").await)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_that_clears_the_flag_each_second_fills_no_table() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_service_that_clears_the_flag_each_second_fills_no_table(lab: SharedLab) {
         let store = lab.store().await;
         let uuid = make_node_after(&store, "n1", &[add("operator_hold", Some("mine"))]).await;
         let mut at = START;
@@ -124,13 +123,12 @@ async fn a_service_that_clears_the_flag_each_second_fills_no_table() {
         assert!(last.contains("flag set again for operator_hold; 30 earlier repairs"), "{last}");
         assert_invariants(&store.entries(&by_uuid(&uuid)).await.unwrap().unwrap());
         assert_eq!(store.health().flags_raised, 41);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn several_servers_repair_each_node_once() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn several_servers_repair_each_node_once(lab: SharedLab) {
         let stores = [lab.store().await, lab.store().await, lab.store().await];
         for i in 0..250 {
             make_node(&stores[0], &format!("n{i}")).await;
@@ -146,13 +144,12 @@ async fn several_servers_repair_each_node_once() {
         assert_eq!(repaired, 250);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_audit").await, 250);
         assert_eq!(repair(&stores[1]).await, BackfillReport::default());
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_search_uses_indexes() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_search_uses_indexes(lab: SharedLab) {
         let store = lab.store().await;
         let series = match lab.engine {
             Engine::Sqlite => {
@@ -187,6 +184,5 @@ async fn the_search_uses_indexes() {
             assert!(!plan.contains(scan), "{}: {plan}", lab.engine);
         }
         println!("{}: {plan}", lab.engine);
-    })
-    .await;
-}
+    }
+);

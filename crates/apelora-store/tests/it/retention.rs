@@ -4,7 +4,7 @@ use apelora_maintenance::Operation;
 use apelora_store::{Direction, HistoryColumn, HistoryQuery, Retention, Store};
 use time::Duration;
 
-use crate::lab::{START, make_node, on_every_engine, operate, set, stamp_after, system};
+use crate::lab::{START, SharedLab, make_node, operate, set, stamp_after, system};
 
 async fn history_offsets(store: &Store, uuid: &str) -> Vec<i64> {
     let sort = (HistoryColumn::Id, Direction::Ascending);
@@ -12,9 +12,9 @@ async fn history_offsets(store: &Store, uuid: &str) -> Vec<i64> {
     history.into_iter().map(|h| (h.created_at.unwrap() - START).whole_seconds()).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn history_keeps_the_newest_records_of_every_node_and_the_young_ones() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn history_keeps_the_newest_records_of_every_node_and_the_young_ones(lab: SharedLab) {
         let store = lab.store().await;
         let (busy, calm) = (make_node(&store, "busy").await, make_node(&store, "calm").await);
         let day = 86_400;
@@ -40,13 +40,12 @@ async fn history_keeps_the_newest_records_of_every_node_and_the_young_ones() {
         assert_eq!(clean(5, 0, 3).await, 0);
         // The audit trail has its own retention.
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_audit").await, 23);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn old_changes_and_old_audit_rows_go_by_age_alone() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn old_changes_and_old_audit_rows_go_by_age_alone(lab: SharedLab) {
         let store = lab.store().await;
         let uuid = make_node(&store, "n1").await;
         for i in 0..30 {
@@ -59,6 +58,5 @@ async fn old_changes_and_old_audit_rows_go_by_age_alone() {
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_change").await, 20);
         assert_eq!(store.prune_audit(START + Duration::minutes(20)).await.unwrap(), 20);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_audit").await, 10);
-    })
-    .await;
-}
+    }
+);

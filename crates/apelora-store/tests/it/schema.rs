@@ -12,8 +12,7 @@ use apelora_store::{
 use tokio::task::JoinSet;
 
 use crate::lab::{
-    Lab, SharedLab, add, assert_invariants, by_uuid, data, make_node, on_every_engine, operate, set, stamp,
-    system,
+    Lab, SharedLab, add, assert_invariants, by_uuid, data, make_node, operate, set, stamp, system,
 };
 
 /// Returns the definitions of all tables as sorted lines, which start with the table's name.
@@ -60,9 +59,9 @@ fn is_ours(table: &str) -> bool {
     table == "node_maintenance" || table.starts_with("apelora_")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_earlier_version_upgraded_equals_a_fresh_database() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn every_earlier_version_upgraded_equals_a_fresh_database(lab: SharedLab) {
         let status = Store::upgrade(&lab.config).await.unwrap();
         assert_eq!((status.current, status.usable, status.adopted), (status.required, true, false));
         assert!(status.backfill_due);
@@ -84,13 +83,12 @@ async fn every_earlier_version_upgraded_equals_a_fresh_database() {
         }
         println!("{}: {} lines of catalogue", lab.engine, fresh.len());
         assert!(fresh.len() > 15);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_copy_that_other_tests_get_equals_a_migrated_database() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_copy_that_other_tests_get_equals_a_migrated_database(lab: SharedLab) {
         let migrated = lab.sibling().await;
         let status = Store::upgrade(&migrated.config).await.unwrap();
         lab.store().await.close().await;
@@ -102,13 +100,12 @@ async fn the_copy_that_other_tests_get_equals_a_migrated_database() {
             assert_eq!(lab.number(&count).await, migrated.number(&count).await, "{table}");
         }
         migrated.remove().await;
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn upgrades_at_once_make_the_schema_once() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn upgrades_at_once_make_the_schema_once(lab: SharedLab) {
         let fresh = lab.sibling().await;
         Store::upgrade(&fresh.config).await.unwrap();
         let mut tasks = JoinSet::new();
@@ -124,13 +121,12 @@ async fn upgrades_at_once_make_the_schema_once() {
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_migration WHERE checksum IS NOT NULL").await, 20);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_pin").await, 1);
         fresh.remove().await;
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upgrade_that_was_killed_is_finished_by_the_next() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_upgrade_that_was_killed_is_finished_by_the_next(lab: SharedLab) {
         Store::upgrade(&lab.config).await.unwrap();
         let fresh = catalogue(&lab).await;
         // As if an upgrade had died halfway: the tables exist, one index is missing, and no migration is recorded.
@@ -162,18 +158,17 @@ async fn an_upgrade_that_was_killed_is_finished_by_the_next() {
             lab.sql("UPDATE apelora_migration_lock SET holder = ''").await;
             assert!(waiting.await.unwrap().unwrap().usable);
         }
-    })
-    .await;
-}
+    }
+);
 
 async fn assert_refused(config: &StoreConfig, expected: &str) {
     let error = Store::connect(config).await.unwrap_err();
     assert!(error.to_string().contains(expected), "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unknown_schema_is_refused_with_what_to_do() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_unknown_schema_is_refused_with_what_to_do(lab: SharedLab) {
         if lab.engine != Engine::Sqlite {
             assert_refused(&lab.config, "has no schema yet. Run: apelora db upgrade").await;
         }
@@ -214,13 +209,12 @@ async fn an_unknown_schema_is_refused_with_what_to_do() {
         );
         assert_eq!(filter_tables(&catalogue(&foreign).await, is_ours), BTreeSet::new());
         foreign.remove().await;
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_belongs_to_a_node_goes_with_it_whoever_deletes_it() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn what_belongs_to_a_node_goes_with_it_whoever_deletes_it(lab: SharedLab) {
         let store = lab.store().await;
         for name in ["n1", "n2"] {
             let uuid = make_node(&store, name).await;
@@ -239,9 +233,8 @@ async fn what_belongs_to_a_node_goes_with_it_whoever_deletes_it() {
         operate(&store, &uuid, &set("y"), &system(), &stamp()).await.unwrap();
         assert!(lab.number("SELECT MAX(id) FROM node_maintenance").await > last);
         assert_eq!(store.entries(&by_uuid(&uuid)).await.unwrap().unwrap().entries.len(), 1);
-    })
-    .await;
-}
+    }
+);
 
 /// Returns the statements that create Ironic's tables.
 pub fn ironic_schema(engine: Engine) -> String {
@@ -253,13 +246,11 @@ pub fn ironic_schema(engine: Engine) -> String {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn contract_a_database_of_the_reference_is_adopted_untouched() {
-    on_every_engine(|lab: SharedLab| async move {
-        if lab.engine == Engine::Postgres {
-            println!("the reference has no schema for PostgreSQL");
-            return;
-        }
+// Ironic has no schema for PostgreSQL.
+on_engines!(
+    [sqlite, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn contract_a_database_of_the_reference_is_adopted_untouched(lab: SharedLab) {
         if lab.engine == Engine::MariaDb {
             // Ironic's installation guide sets this character set, which its tables then use.
             lab.sql("ALTER DATABASE CHARACTER SET utf8mb3 COLLATE utf8mb3_general_ci").await;
@@ -295,8 +286,10 @@ async fn contract_a_database_of_the_reference_is_adopted_untouched() {
         let store = Store::connect(&lab.config).await.unwrap();
         assert!(store.record_pin(false).await.unwrap());
         let mut progress = Vec::new();
-        let report =
-            store.backfill(100, &mut stamp, &mut |p: BackfillProgress| progress.push((p.done, p.total))).await.unwrap();
+        let report = store
+            .backfill(100, &mut stamp, &mut |p: BackfillProgress| progress.push((p.done, p.total)))
+            .await
+            .unwrap();
         assert_eq!((report.examined, report.reconciled), (2, 2));
         assert_eq!((report.legacy_made, report.fault_made), (1, 1));
         assert_eq!(progress, [(0, 2), (2, 2)]);
@@ -330,7 +323,8 @@ async fn contract_a_database_of_the_reference_is_adopted_untouched() {
         store
             .change_node(&by_uuid(held), &stamp, |locked| {
                 let operation = apelora_maintenance::Operation::DeleteNode;
-                let plan = apelora_maintenance::plan(&operation, &locked.node, &system(), &mut |_| true, &stamp)?;
+                let plan =
+                    apelora_maintenance::plan(&operation, &locked.node, &system(), &mut |_| true, &stamp)?;
                 Ok::<_, apelora_maintenance::Denial>(apelora_store::NodeChange {
                     plan: Some(plan),
                     remove_node: true,
@@ -349,13 +343,13 @@ async fn contract_a_database_of_the_reference_is_adopted_untouched() {
             let fields = NodePatch::new().with(NodeColumn::Description, "\u{1f600}");
             let change = apelora_store::NodeChange { fields, ..Default::default() };
             let free = by_uuid("00000000-0000-4000-8000-000000000001");
-            let refused = store.change_node(&free, &crate::lab::stamp(), |_| Ok::<_, ()>(change.clone())).await;
+            let refused =
+                store.change_node(&free, &crate::lab::stamp(), |_| Ok::<_, ()>(change.clone())).await;
             let text = refused.unwrap_err().to_string();
             assert!(text.contains("outside the basic plane"), "{text}");
         }
-    })
-    .await;
-}
+    }
+);
 
 #[tokio::test]
 async fn a_sqlite_file_is_its_owners_only_and_its_folder_must_be_there() {
@@ -401,11 +395,12 @@ async fn a_server_that_is_not_there_is_named_without_the_password() {
     }
 }
 
-#[tokio::test]
-async fn a_server_is_reached_by_tls_when_the_url_says_so() {
-    on_every_engine(|lab| async move {
+on_engines!(
+    [postgres, mariadb],
+    #[tokio::test]
+    async fn a_server_is_reached_by_tls_when_the_url_says_so(lab: SharedLab) {
         let (certificate, require, verify) = match lab.engine {
-            Engine::Sqlite => return,
+            Engine::Sqlite => unreachable!("SQLite has no server"),
             Engine::Postgres => ("SHOW ssl_cert_file", "sslmode=require", "sslmode=verify-full"),
             Engine::MariaDb => ("SELECT @@ssl_cert", "ssl-mode=REQUIRED", "ssl-mode=VERIFY_IDENTITY"),
         };
@@ -435,6 +430,5 @@ async fn a_server_is_reached_by_tls_when_the_url_says_so() {
             let refused = connect(&format!("{name}={}", wrong.path().display())).await.unwrap_err();
             assert!(format!("{refused:?}").contains("certificate"), "{name}: {refused:?}");
         }
-    })
-    .await;
-}
+    }
+);

@@ -4,8 +4,8 @@ use apelora_maintenance::{EXTRA_MAX_BYTES, NewEntry, Operation, REASON_MAX_BYTES
 use apelora_store::{Cell, NodeColumn, NodeFilter, NodeKey, NodePatch, NodeQuery};
 
 use crate::lab::{
-    START, add, assert_invariants, authority, by_uuid, id, make_node, make_node_with, on_every_engine,
-    operate, read_nodes, set, stamp, system,
+    START, SharedLab, add, assert_invariants, authority, by_uuid, id, make_node, make_node_with, operate,
+    read_nodes, set, stamp, system,
 };
 
 const AWKWARD: &[&str] = &[
@@ -20,9 +20,9 @@ const AWKWARD: &[&str] = &[
     "e\u{301} is not \u{e9}",
 ];
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn awkward_texts_come_back_as_they_were_and_are_told_apart() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn awkward_texts_come_back_as_they_were_and_are_told_apart(lab: SharedLab) {
         let store = lab.store().await;
         for text in AWKWARD {
             let fields = NodePatch::new()
@@ -69,13 +69,12 @@ async fn awkward_texts_come_back_as_they_were_and_are_told_apart() {
             operate(&store, &uuid, &add("operator_hold", None), &by, &stamp()).await.unwrap();
         }
         assert_eq!(store.entries(&by_uuid(&uuid)).await.unwrap().unwrap().entries.len(), 8);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_longest_texts_fit_whole() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_longest_texts_fit_whole(lab: SharedLab) {
         let store = lab.store().await;
         let uuid = make_node(&store, "n1").await;
         // Four bytes per character, up to the last byte.
@@ -119,13 +118,12 @@ async fn the_longest_texts_fit_whole() {
         let created =
             store.create_node(&stamp(), fields.with(NodeColumn::Uuid, uuid.as_str()), None).await.unwrap();
         assert_eq!(store.node(&by_uuid(&uuid), NodeColumn::ALL).await.unwrap().unwrap(), created.row);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_entries_on_one_node() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_thousand_entries_on_one_node(lab: SharedLab) {
         let store = lab.store().await;
         let uuid = make_node(&store, "n1").await;
         let node_id = lab.number("SELECT id FROM nodes").await;
@@ -159,6 +157,5 @@ async fn a_thousand_entries_on_one_node() {
         assert_invariants(&node);
         let released = "SELECT COUNT(*) FROM node_history WHERE event LIKE 'Maintenance released:%'";
         assert_eq!(lab.number(released).await, 1_001);
-    })
-    .await;
-}
+    }
+);

@@ -6,7 +6,7 @@ use apelora_store::{AuditQuery, AuditRecord, Direction, Engine, Store};
 use time::macros::datetime;
 use time::{Duration, PrimitiveDateTime};
 
-use crate::lab::{Lab, as_mariadb, numbers, on_engine, on_every_engine};
+use crate::lab::{Lab, SharedLab, as_mariadb, numbers, on_engine};
 
 /// Inserts one year's worth of audit rows.
 ///
@@ -182,9 +182,9 @@ async fn assert_every_filter_seeks(lab: &Lab, store: &Store, rows: i64) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_filter_of_the_trail_is_found_along_its_index() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn every_filter_of_the_trail_is_found_along_its_index(lab: SharedLab) {
         let store = lab.store().await;
         let rows = 20_000;
         seed(&lab, rows).await;
@@ -213,9 +213,8 @@ async fn every_filter_of_the_trail_is_found_along_its_index() {
                 assert!(found == wanted, "{filters:?} {direction:?}: {found_rows} of {wanted_rows}");
             }
         }
-    })
-    .await;
-}
+    }
+);
 
 /// The time that [`seed`] gives a row.
 fn time_of(row: i64) -> PrimitiveDateTime {
@@ -270,9 +269,9 @@ async fn assert_ranges_are_exact(store: &Store) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_range_of_time_has_exactly_its_rows_even_if_clocks_were_wrong() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_range_of_time_has_exactly_its_rows_even_if_clocks_were_wrong(lab: SharedLab) {
         let store = lab.store().await;
         let empty = AuditQuery { from: Some(time_of(0)), limit: PAGE, ..AuditQuery::default() };
         assert_eq!(store.audit(&empty).await.unwrap(), []);
@@ -286,13 +285,12 @@ async fn a_range_of_time_has_exactly_its_rows_even_if_clocks_were_wrong() {
             lab.sql(&format!("UPDATE apelora_audit SET at = '{at}' WHERE seq IN ({seqs})")).await;
         }
         assert_ranges_are_exact(&store).await;
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_range_of_time_is_found_in_its_index_and_read_without_sorting() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_range_of_time_is_found_in_its_index_and_read_without_sorting(lab: SharedLab) {
         let store = lab.store().await;
         seed(&lab, 20_000).await;
         for direction in [Direction::Ascending, Direction::Descending] {
@@ -304,9 +302,8 @@ async fn a_range_of_time_is_found_in_its_index_and_read_without_sorting() {
             let detours = ["apelora_audit_at_idx", "Sort", "TEMP B-TREE", "filesort", "SCAN", "Seq Scan"];
             assert!(!detours.iter().any(|marker| page.contains(marker)), "{page}");
         }
-    })
-    .await;
-}
+    }
+);
 
 async fn measure_million_rows(engine: Engine) {
     on_engine(engine, |lab| async move {
@@ -354,9 +351,9 @@ async fn a_large_trail_on_mariadb() {
     measure_million_rows(Engine::MariaDb).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_search_finds_its_rows_across_slices_and_across_the_gap_of_a_restore() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_search_finds_its_rows_across_slices_and_across_the_gap_of_a_restore(lab: SharedLab) {
         let store = lab.store().await;
         seed(&lab, 25_000).await;
         store.record_restore(&crate::lab::stamp()).await.unwrap();
@@ -382,6 +379,5 @@ async fn a_search_finds_its_rows_across_slices_and_across_the_gap_of_a_restore()
             }
             assert_eq!(found, wanted, "{direction:?} {from:?}");
         }
-    })
-    .await;
-}
+    }
+);

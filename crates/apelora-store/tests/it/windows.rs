@@ -6,8 +6,8 @@ use time::Duration;
 
 use crate::fleet::all_entries;
 use crate::lab::{
-    START, add, assert_invariants, authority, by_uuid, id, make_node, on_every_engine, operate, stamp,
-    stamp_after, system,
+    START, SharedLab, add, assert_invariants, authority, by_uuid, id, make_node, operate, stamp, stamp_after,
+    system,
 };
 
 /// A window whose times are seconds after [`START`].
@@ -34,10 +34,10 @@ async fn advance(store: &Store, seconds: i64) -> Vec<MaintenanceAction> {
     events.iter().map(|row| row.action).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn several_servers_start_and_end_each_window_once() {
-    const NODES: usize = 120;
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn several_servers_start_and_end_each_window_once(lab: SharedLab) {
+        const NODES: usize = 120;
         let (store, other) = (lab.store().await, lab.store().await);
         let mut uuids = Vec::new();
         for node in 0..NODES {
@@ -60,26 +60,24 @@ async fn several_servers_start_and_end_each_window_once() {
         assert_eq!([one, two].concat(), [MaintenanceAction::Released; NODES - 1]);
         assert_eq!(flags().await, 2);
         assert_eq!((advance(&store, 180).await, flags().await), (vec![MaintenanceAction::Released], 1));
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_whose_clock_is_ahead_ends_nothing_early() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_server_whose_clock_is_ahead_ends_nothing_early(lab: SharedLab) {
         const CENTURY: i64 = 100 * 365 * 86_400;
         let store = lab.store().await;
         let uuid = make_node(&store, "n1").await;
         operate(&store, &uuid, &window(60, CENTURY), &system(), &stamp()).await.unwrap();
         assert_eq!(advance(&store, 2 * CENTURY).await, [MaintenanceAction::Asserted]);
         assert_eq!(advance(&store, 2 * CENTURY).await, []);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_windows_of_a_deleted_node_are_missed_and_pass_to_no_other() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_windows_of_a_deleted_node_are_missed_and_pass_to_no_other(lab: SharedLab) {
         let store = lab.store().await;
         let uuid = make_node(&store, "gone").await;
         for from in [160, 60] {
@@ -101,13 +99,12 @@ async fn the_windows_of_a_deleted_node_are_missed_and_pass_to_no_other() {
         let missed = "SELECT node_name FROM apelora_audit WHERE action = 'maintenance.missed'";
         assert_eq!(lab.texts(missed).await, ["gone"; 2]);
         assert_eq!(lab.number("SELECT COUNT(*) FROM node_maintenance").await, 0);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unreadable_node_does_not_hold_up_the_others() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_unreadable_node_does_not_hold_up_the_others(lab: SharedLab) {
         let store = lab.store().await;
         for name in ["n1", "n2", "n3"] {
             let uuid = make_node(&store, name).await;
@@ -117,13 +114,12 @@ async fn an_unreadable_node_does_not_hold_up_the_others() {
         let (events, result) = try_advance(&store, 60).await;
         assert!(matches!(result, Err(StoreError::Failed(_))), "{result:?}");
         assert_eq!(events.len(), 2);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_the_upgrade_each_reference_and_each_person_has_a_row() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn after_the_upgrade_each_reference_and_each_person_has_a_row(lab: SharedLab) {
         Store::upgrade_to(&lab.config, Some(11)).await.unwrap();
         let (node, lock) = (id().to_string(), id());
         lab.sql(&format!(
@@ -145,7 +141,10 @@ async fn after_the_upgrade_each_reference_and_each_person_has_a_row() {
         let locked = store.entries(&by_uuid(&node)).await.unwrap().unwrap();
         assert_invariants(&locked);
         assert_eq!((locked.entries.len(), locked.entries[0].uuid), (5, lock));
-        assert_eq!(lab.texts("SELECT holder FROM node_maintenance ORDER BY id").await[..3], ["anna", "operator", ""]);
+        assert_eq!(
+            lab.texts("SELECT holder FROM node_maintenance ORDER BY id").await[..3],
+            ["anna", "operator", ""]
+        );
         // The repair computes the same reason, which lacks the text of the legal hold.
         assert_eq!(store.repair(&mut stamp).await.unwrap().examined, 0);
         if lab.engine == Engine::MariaDb {
@@ -153,6 +152,5 @@ async fn after_the_upgrade_each_reference_and_each_person_has_a_row() {
                          WHERE table_schema = database() AND table_name = 'node_maintenance'";
             assert_eq!(lab.texts(kinds).await, ["BTREE"], "a longer key would become a hash");
         }
-    })
-    .await;
-}
+    }
+);

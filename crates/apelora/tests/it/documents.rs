@@ -204,12 +204,36 @@ fn documents() -> Vec<PathBuf> {
     files
 }
 
+/// Whether one of the document's checked examples runs `curl`.
+fn runs_curl(file: &Path) -> bool {
+    let text = fs::read_to_string(file).unwrap();
+    text.split(MARK).skip(1).any(|part| {
+        // The comment, then the code block.
+        part.split("\n```").take(2).any(|commands| commands.contains("curl "))
+    })
+}
+
 #[test]
 fn documents_show_what_commands_print() {
+    let mut documents = documents();
+    documents.retain(|file| !runs_curl(file));
+    assert!(documents.len() > 3, "{documents:?}");
+    check_output(&documents);
+}
+
+#[test]
+#[ignore = "needs curl; scripts/test rust"]
+fn with_curl_documents_show_what_commands_print() {
+    let mut documents = documents();
+    documents.retain(|file| runs_curl(file));
+    assert!(!documents.is_empty());
+    check_output(&documents);
+}
+
+/// Compares the documents' examples with the commands' current output.
+fn check_output(documents: &[PathBuf]) {
     #[expect(clippy::disallowed_methods, reason = "a test has no other parameters")]
     let write = env::var_os("APELORA_TEST_WRITE").is_some();
-    let documents = documents();
-    assert!(documents.len() > 3, "{documents:?}");
     let changed: Vec<_> = thread::scope(|scope| {
         let check = |file: &PathBuf| {
             let text = fs::read_to_string(file).unwrap();

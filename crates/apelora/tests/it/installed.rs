@@ -4,7 +4,9 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
-use crate::command::{folder, run};
+use rustix::process::geteuid;
+
+use crate::command::{folder, run, write_script};
 use crate::nodes::TestServer;
 
 /// Makes the package's directories below `root`, and the `files` in its /etc/apelora.
@@ -57,18 +59,34 @@ fn a_relative_path_in_an_installed_file_starts_where_the_services_run() {
     }
 }
 
-#[test]
-fn root_opens_the_database_as_the_user_of_the_service() {
+/// The user id of the service in [`owner_of_new_database`]. No test runs as this user.
+const SERVICE_USER: u32 = 65_533;
+
+/// Creates the database of an installation with `db upgrade`, and returns the user id of the file's owner.
+fn owner_of_new_database() -> u32 {
     let dir = folder();
     install(dir.path(), &[("apelora.toml", "")]);
-    fs::write(dir.path().join("etc/passwd"), "apelora:x:65534:65534::/:/bin/false\n").unwrap();
+    let account = format!("apelora:x:{SERVICE_USER}:{SERVICE_USER}::/:/bin/false\n");
+    fs::write(dir.path().join("etc/passwd"), account).unwrap();
     for path in ["", "var", "var/lib", "var/lib/apelora"] {
         fs::set_permissions(dir.path().join(path), fs::Permissions::from_mode(0o777)).unwrap();
     }
     let output = run(dir.path(), &[], &["db", "upgrade"]);
     assert_eq!(output.code, 0, "{output:?}");
-    let owner = |path: &str| dir.path().join(path).metadata().unwrap().uid();
-    assert_eq!(owner("var/lib/apelora/apelora.db"), if owner("") == 0 { 65_534 } else { owner("") });
+    dir.path().join("var/lib/apelora/apelora.db").metadata().unwrap().uid()
+}
+
+#[test]
+#[ignore = "needs root; scripts/test rust"]
+fn root_opens_the_database_as_the_user_of_the_service() {
+    assert!(geteuid().is_root(), "this test needs root");
+    assert_eq!(owner_of_new_database(), SERVICE_USER);
+}
+
+#[test]
+fn a_new_database_belongs_to_the_caller_unless_the_caller_is_root() {
+    let expected = if geteuid().is_root() { SERVICE_USER } else { geteuid().as_raw() };
+    assert_eq!(owner_of_new_database(), expected);
 }
 
 #[test]
@@ -91,8 +109,7 @@ fn config_set_reads_a_list_of_machine_accounts_and_warns_of_one_that_does_not_ex
     let users = ["apelora", "apelora-worker"].map(|name| format!("{name}:x:{user}:{group}::/:/bin/false\n"));
     fs::write(dir.join("etc/passwd"), users.concat()).unwrap();
     // The only program on the path, so that no service of this machine is restarted.
-    fs::write(dir.join("systemctl"), "#!/bin/sh\n").unwrap();
-    fs::set_permissions(dir.join("systemctl"), fs::Permissions::from_mode(0o755)).unwrap();
+    write_script(&dir.join("systemctl"), "#!/bin/sh\n");
 
     let unknown = "warning: no account is called 'ci robot'; separate several names with commas\n";
     for (value, warning, is_machine) in [("ci robot", unknown, false), (r#"["robot", "ci"]"#, "", true)] {

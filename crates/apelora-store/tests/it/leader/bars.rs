@@ -20,7 +20,7 @@ use serde_json::Value;
 use super::permits::{bar_request, request};
 use super::rig::{commit, config, fail_member, holder, intent, lead, record_id, secs, unsuccessful, watched};
 use super::rows::{instance, trail};
-use crate::lab::{make_node, on_every_engine, stamp, system};
+use crate::lab::{SharedLab, make_node, stamp, system};
 
 fn bar_intent(record: RecordId, boot_age: Option<Duration>) -> Write {
     let means = Means::Bar { boot: 4, boot_age };
@@ -43,9 +43,9 @@ fn evidence(row: &AuditRecord) -> Value {
     serde_json::from_str(&row.evidence).unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bar_gives_its_proof_until_a_new_boot_and_nothing_is_said_to_be_switched_off() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_bar_gives_its_proof_until_a_new_boot_and_nothing_is_said_to_be_switched_off(lab: SharedLab) {
         let store = lab.store().await;
         make_node(&store, "a").await;
         let leader = lead(&store).await;
@@ -87,13 +87,12 @@ async fn a_bar_gives_its_proof_until_a_new_boot_and_nothing_is_said_to_be_switch
         let fenced = evidence(&rows[1]);
         assert_eq!((&fenced["kind"], &fenced["target"]), (&"cut-off".into(), &"boot 4".into()));
         assert_eq!(rows[1].node_name.as_deref(), Some("a"), "its node has got the fault entry");
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn signs_about_a_valve_are_stored_and_a_missing_one_ends_only_the_proof_cut_off() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn signs_about_a_valve_are_stored_and_a_missing_one_ends_only_the_proof_cut_off(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         fail_member(&leader, "a").await;
@@ -116,13 +115,12 @@ async fn signs_about_a_valve_are_stored_and_a_missing_one_ends_only_the_proof_cu
         }
         let rows = trail(&store, "a").await;
         assert!(rows.iter().any(|row| row.summary.starts_with("a does not count as cut off any more.")));
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_later_bar_hides_neither_a_power_off_nor_an_earlier_boot_from_the_loop_guard() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_later_bar_hides_neither_a_power_off_nor_an_earlier_boot_from_the_loop_guard(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         let recently = Err(CommitError::Refused(ReasonCode::PoweredOffRecently));
@@ -144,13 +142,12 @@ async fn a_later_bar_hides_neither_a_power_off_nor_an_earlier_boot_from_the_loop
         assert_eq!(leader.commit(Write::Intent(intent("a", 1, record_id()))).await.result, recently);
         // This boot began after the power-off, and before the latest bar.
         assert_eq!(leader.commit(bar_intent(record_id(), Some(secs(8)))).await.result, recently);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bar_after_another_proof_needs_that_proof_and_is_audited() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_bar_after_another_proof_needs_that_proof_and_is_audited(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         let bar =
@@ -167,13 +164,12 @@ async fn a_bar_after_another_proof_needs_that_proof_and_is_audited() {
         rows.retain(|row| row.action == "cluster.member.bar_permitted");
         let [row] = rows.as_slice() else { panic!("{rows:?}") };
         assert_eq!((&evidence(row)["boot"], &evidence(row)["kind"]), (&4.into(), &"power-off".into()));
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bar_whose_record_is_closed_still_gives_its_proof() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_bar_whose_record_is_closed_still_gives_its_proof(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         fail_member(&leader, "a").await;
@@ -182,13 +178,12 @@ async fn a_bar_whose_record_is_closed_still_gives_its_proof() {
             .await;
         assert_eq!(proof_kind(&store).await, Some(ProofKind::CutOff));
         assert_eq!(evidence(&trail(&store, "a").await[0])["boot"], 4);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_instance_that_another_version_has_stored_has_a_gap() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_instance_that_another_version_has_stored_has_a_gap(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         let stored = async || store.inventory().await.unwrap()[0].instance.valve_gap;
@@ -205,13 +200,14 @@ async fn an_instance_that_another_version_has_stored_has_a_gap() {
             .await;
             assert_eq!(stored().await, Some(gap), "{to}");
         }
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_proof_is_known_if_all_running_workers_and_all_hosts_with_a_server_have_said_so() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_proof_is_known_if_all_running_workers_and_all_hosts_with_a_server_have_said_so(
+        lab: SharedLab,
+    ) {
         let store = lab.store().await;
         let is_known = async || store.is_cut_off_known().await.unwrap();
         let worker = |knows_cut_off| WorkerReport { knows_cut_off, ..WorkerReport::default() };
@@ -233,6 +229,5 @@ async fn the_proof_is_known_if_all_running_workers_and_all_hosts_with_a_server_h
             store.shift_clock(REPORT_LIFETIME * 2);
             assert_eq!(is_known().await, knows_cut_off, "a has died");
         }
-    })
-    .await;
-}
+    }
+);

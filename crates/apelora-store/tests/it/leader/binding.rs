@@ -10,10 +10,8 @@ use apelora_maintenance::{Authority, Operation, Scope};
 use apelora_store::{Cell, MemberNode, NodeColumn, NodePatch, Store};
 
 use super::permits::request;
-use super::rig::{away, commit, config, fail_member, intent, lead, online, record_id, uuid, watched};
-use crate::lab::{
-    Lab, add, authority, by_uuid, make_node_with, on_every_engine, operate, set, stamp, system,
-};
+use super::rig::{self, away, commit, config, fail_member, intent, lead, online, record_id, uuid, watched};
+use crate::lab::{Lab, SharedLab, add, authority, by_uuid, make_node_with, operate, set, stamp, system};
 
 /// Sets the node that the BMC map names for the member `a`, and the hardware UUID that `a` reports.
 async fn bind(lab: &Lab, named: Option<&str>, hardware: Option<&str>) {
@@ -51,9 +49,9 @@ fn owner() -> Authority {
     authority(Scope::Owner, "olga", "p1")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_member_is_the_node_that_the_map_names_or_the_unowned_one_of_its_hardware() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_member_is_the_node_that_the_map_names_or_the_unowned_one_of_its_hardware(lab: SharedLab) {
         let store = lab.store().await;
         let free = make_node_with(&store, "free", NodePatch::new()).await;
         let owned = make_node_with(&store, "a", owned_by("p1")).await;
@@ -83,13 +81,12 @@ async fn a_member_is_the_node_that_the_map_names_or_the_unowned_one_of_its_hardw
             warnings.len() == 1 && warnings[0].to_string().contains("no node is bound to member a"),
             "{warnings:?}"
         );
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn only_what_operators_assert_counts_for_the_cluster() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn only_what_operators_assert_counts_for_the_cluster(lab: SharedLab) {
         let store = lab.store().await;
         let node = make_node_with(&store, "n", owned_by("p1")).await;
         let leader = lead(&store).await;
@@ -122,13 +119,12 @@ async fn only_what_operators_assert_counts_for_the_cluster() {
             operate(&store, &node, &Operation::release(entry), &system(), &stamp()).await.unwrap();
         }
         assert_eq!((is_power_locked(&store).await, is_in_maintenance(&store).await), (false, false));
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_power_lock_refuses_intent_and_permit_whatever_becomes_of_the_binding() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_power_lock_refuses_intent_and_permit_whatever_becomes_of_the_binding(lab: SharedLab) {
         let store = lab.store().await;
         let node = make_node_with(&store, "n", NodePatch::new()).await;
         let other = make_node_with(&store, "m", NodePatch::new()).await;
@@ -151,19 +147,18 @@ async fn a_power_lock_refuses_intent_and_permit_whatever_becomes_of_the_binding(
             (node.as_str(), lock.entry.unwrap().uuid)
         );
         assert_eq!(locked.node.unwrap().uuid, other);
-        let ended = super::rig::unsuccessful(record, ReasonCode::PowerLocked, false);
+        let ended = rig::unsuccessful(record, ReasonCode::PowerLocked, false);
         commit(&leader, Write::Final(ended)).await;
         let refused = leader.commit(Write::Intent(intent(record_id()))).await.result;
         assert_eq!(refused, Err(CommitError::Refused(ReasonCode::PowerLocked)));
-    })
-    .await;
-}
+    }
+);
 
-/// A firmware update can remove or change a server's hardware UUID while a technician is working on the
-/// server.
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_power_lock_outlives_a_change_of_the_hardware_uuid() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    /// A firmware update can remove or change a server's hardware UUID while a technician is working on the
+    /// server.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_power_lock_outlives_a_change_of_the_hardware_uuid(lab: SharedLab) {
         let store = lab.store().await;
         let node = make_node_with(&store, "n", NodePatch::new()).await;
         let leader = lead(&store).await;
@@ -185,13 +180,12 @@ async fn a_power_lock_outlives_a_change_of_the_hardware_uuid() {
         let release = Operation::release(lock.entry.unwrap().uuid);
         operate(&store, &node, &release, &system(), &stamp()).await.unwrap();
         assert!(!is_power_locked(&store).await);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_fault_entry_is_released_where_it_was_made() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_fault_entry_is_released_where_it_was_made(lab: SharedLab) {
         let store = lab.store().await;
         let node = make_node_with(&store, "n", NodePatch::new()).await;
         let other = make_node_with(&store, "m", NodePatch::new()).await;
@@ -208,13 +202,12 @@ async fn a_fault_entry_is_released_where_it_was_made() {
         bind(&lab, Some(&other), None).await;
         assert_eq!(commit(&leader, online("a")).await.warnings, []);
         assert_eq!((fault(&node).await, fault(&other).await), (Cell::Null, Cell::Null));
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn disable_power_off_counts_on_the_nodes_that_operators_chose() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn disable_power_off_counts_on_the_nodes_that_operators_chose(lab: SharedLab) {
         let store = lab.store().await;
         let free = make_node_with(&store, "free", NodePatch::new()).await;
         let owned = make_node_with(&store, "owned", owned_by("p1")).await;
@@ -226,7 +219,7 @@ async fn disable_power_off_counts_on_the_nodes_that_operators_chose() {
         lab.sql("UPDATE nodes SET disable_power_off = (1 = 1)").await;
         let refused = CommitError::Refused(ReasonCode::PowerOffDisabled);
         assert_eq!(leader.permit(request(record, false)).await.0.err(), Some(refused));
-        let ended = super::rig::unsuccessful(record, ReasonCode::PowerOffDisabled, false);
+        let ended = rig::unsuccessful(record, ReasonCode::PowerOffDisabled, false);
         commit(&leader, Write::Final(ended)).await;
         assert_eq!(leader.commit(Write::Intent(intent("a", 1, record_id()))).await.result, Err(refused));
 
@@ -247,13 +240,14 @@ async fn disable_power_off_counts_on_the_nodes_that_operators_chose() {
                 "{named:?} {hardware:?}"
             );
         }
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_cloned_hardware_uuid_allows_the_power_off_and_keeps_the_other_member_in_service() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_cloned_hardware_uuid_allows_the_power_off_and_keeps_the_other_member_in_service(
+        lab: SharedLab,
+    ) {
         let store = lab.store().await;
         let cloned = make_node_with(&store, "n", NodePatch::new()).await;
         let leader = lead(&store).await;
@@ -269,13 +263,12 @@ async fn a_cloned_hardware_uuid_allows_the_power_off_and_keeps_the_other_member_
         commit(&leader, Write::Intent(Intent { cloned_uuid: cloned.parse().ok(), ..intent("a", 1, record) }))
             .await;
         leader.permit(request(record, false)).await.0.unwrap();
-        let warnings = commit(&leader, Write::Final(super::rig::success(record))).await.warnings;
+        let warnings = commit(&leader, Write::Final(rig::success(record))).await.warnings;
         assert!(
             warnings.len() == 1 && warnings[0].to_string().contains("same hardware UUID"),
             "{warnings:?}"
         );
         let members = BTreeSet::from([MemberName::from("b")]);
         assert_eq!(store.members_in_maintenance(&members).await.unwrap(), BTreeSet::new());
-    })
-    .await;
-}
+    }
+);

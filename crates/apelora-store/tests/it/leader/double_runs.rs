@@ -6,7 +6,7 @@ use apelora_fencing::{Incarnation, MemberName, ReasonCode, Write};
 use apelora_store::{MemberFlag, Store};
 
 use super::rig::{away, commit, config, lead, online, secs, watched};
-use crate::lab::{on_every_engine, stamp, system};
+use crate::lab::{SharedLab, stamp, system};
 
 fn checked(incarnation: u64, is_found: bool) -> Write {
     let found =
@@ -22,9 +22,9 @@ async fn row(store: &Store) -> MemberRow {
     store.persisted(&config()).await.unwrap().members.remove(&MemberName::from("a")).unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_finding_ends_by_a_dismissal_a_boot_or_a_proof() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_finding_ends_by_a_dismissal_a_boot_or_a_proof(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         commit(&leader, online("a")).await;
@@ -63,6 +63,5 @@ async fn a_finding_ends_by_a_dismissal_a_boot_or_a_proof() {
                 format!("SELECT COUNT(*) FROM apelora_audit WHERE action = 'cluster.member.{action}'");
             assert_eq!(lab.number(&query).await, count, "{action}");
         }
-    })
-    .await;
-}
+    }
+);

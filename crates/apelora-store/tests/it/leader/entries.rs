@@ -3,14 +3,14 @@
 use apelora_fencing::Write;
 use apelora_fencing::ids::Incarnation;
 use apelora_maintenance::{FaultKind, Operation, Scope};
-use apelora_store::{Engine, LeaderHandle, NodeColumn, NodeRow, OffConfirmation, Store, Warning};
+use apelora_store::{LeaderHandle, NodeColumn, NodeRow, OffConfirmation, Store, Warning};
 use serde_json::Value;
 
 use super::permits::request;
 use super::rig::{
     NodeLockGuard, away, commit, fail_member, intent, lead, online, record_id, success, watched,
 };
-use crate::lab::{Lab, add, authority, by_uuid, make_node, on_every_engine, operate, stamp, system};
+use crate::lab::{Lab, SharedLab, add, authority, by_uuid, make_node, operate, stamp, system};
 
 /// Stores a proof that the failed `member` is off. Returns the warnings from that write.
 async fn fence(leader: &LeaderHandle, member: &str, incarnation: u64) -> Vec<Warning> {
@@ -46,9 +46,9 @@ async fn reserve(lab: &Lab, node: &str, by: Option<&str>) {
     lab.sql(&format!("UPDATE nodes SET reservation = {by} WHERE uuid = '{node}'")).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn it_comes_with_the_proof_and_goes_with_the_return() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn it_comes_with_the_proof_and_goes_with_the_return(lab: SharedLab) {
         let store = lab.store().await;
         let node = make_node(&store, "a").await;
         let leader = lead(&store).await;
@@ -86,13 +86,12 @@ async fn it_comes_with_the_proof_and_goes_with_the_return() {
         assert_eq!((done.audit.len(), done.warnings), (1, vec![]));
         assert_eq!(entries(&store, &node).await, [("operator_hold".to_owned(), Value::Null)]);
         assert_eq!(row(&store, &node).await.text(NodeColumn::Fault), None);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_person_who_releases_it_is_not_fought_and_anothers_fault_stays() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_person_who_releases_it_is_not_fought_and_anothers_fault_stays(lab: SharedLab) {
         let store = lab.store().await;
         let node = make_node(&store, "a").await;
         let leader = lead(&store).await;
@@ -119,13 +118,12 @@ async fn a_person_who_releases_it_is_not_fought_and_anothers_fault_stays() {
         commit(&leader, watched("a", 2)).await;
         let locked = entries(&store, &node).await;
         assert!(locked.len() == 1 && locked[0].1.is_string(), "{locked:?}");
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_reserved_node_delays_the_entry_and_not_the_proof() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_reserved_node_delays_the_entry_and_not_the_proof(lab: SharedLab) {
         let store = lab.store().await;
         let node = make_node(&store, "a").await;
         let leader = lead(&store).await;
@@ -161,17 +159,14 @@ async fn a_reserved_node_delays_the_entry_and_not_the_proof() {
         reserve(&lab, &node, None).await;
         assert_eq!(leader.publish("{}").await, Ok(vec![]));
         assert_eq!(entries(&store, &node).await, []);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_node_whose_row_is_locked_delays_the_entry_and_not_the_proof() {
-    on_every_engine(|lab| async move {
-        if lab.engine == Engine::Sqlite {
-            // On SQLite, a writer locks the whole file, including the lease.
-            return;
-        }
+// On SQLite, a writer locks the whole file, including the lease.
+on_engines!(
+    [postgres, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_node_whose_row_is_locked_delays_the_entry_and_not_the_proof(lab: SharedLab) {
         let store = lab.store().await;
         let node = make_node(&store, "a").await;
         let leader = std::sync::Arc::new(lead(&store).await);
@@ -187,13 +182,12 @@ async fn a_node_whose_row_is_locked_delays_the_entry_and_not_the_proof() {
         held.unlock().await;
         assert_eq!(leader.publish("{}").await, Ok(vec![]));
         assert_eq!(entries(&store, &node).await.len(), 1);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_member_without_a_node_is_warned_of_and_gets_none() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_member_without_a_node_is_warned_of_and_gets_none(lab: SharedLab) {
         let store = lab.store().await;
         // A node with the member's name is not the member's node.
         make_node(&store, "a").await;
@@ -204,6 +198,5 @@ async fn a_member_without_a_node_is_warned_of_and_gets_none() {
         assert_eq!(lab.number("SELECT COUNT(*) FROM nodes").await, 1);
         assert_eq!(lab.number("SELECT COUNT(*) FROM node_maintenance").await, 0);
         assert_eq!(commit(&leader, online("a")).await.warnings, []);
-    })
-    .await;
-}
+    }
+);

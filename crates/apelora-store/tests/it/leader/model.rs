@@ -18,10 +18,8 @@ use apelora_store::{AuditQuery, LeaderConfig, LeaderHandle, OffConfirmation, Ope
 use uuid::Uuid;
 
 use super::choice::SplitMix;
-use super::rig::{ManualClock, secs};
-use crate::lab::{
-    SharedLab, add, assert_invariants, authority, by_uuid, make_node, on_every_engine, operate, stamp, system,
-};
+use super::rig::{self, ManualClock, secs};
+use crate::lab::{SharedLab, add, assert_invariants, authority, by_uuid, make_node, operate, stamp, system};
 
 pub const MEMBERS: [&str; 4] = ["a", "b", "c", "d"];
 /// Members that have a node of the same name.
@@ -345,9 +343,9 @@ fn is_same(a: &StoredState, b: &StoredState) -> bool {
 const SEED: u64 = 3;
 const STEPS: usize = 400;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn random_writes_come_to_the_same_as_in_memory() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn random_writes_come_to_the_same_as_in_memory(lab: SharedLab) {
         let store = lab.store().await;
         let mut nodes = BTreeMap::new();
         for name in NODES {
@@ -364,7 +362,7 @@ async fn random_writes_come_to_the_same_as_in_memory() {
             config,
             now: START,
             rng: SplitMix(SEED),
-            holders: (0..3).map(|_| super::rig::holder()).collect(),
+            holders: (0..3).map(|_| rig::holder()).collect(),
             leaders: Vec::new(),
             records: Vec::new(),
             nodes,
@@ -405,6 +403,5 @@ async fn random_writes_come_to_the_same_as_in_memory() {
         ] {
             assert!(pair.outcome_counts.contains_key(outcome), "never {outcome}: {:?}", pair.outcome_counts);
         }
-    })
-    .await;
-}
+    }
+);

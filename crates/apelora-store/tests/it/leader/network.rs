@@ -7,24 +7,18 @@ use apelora_fencing::time::BootTime;
 use apelora_fencing::write::{AuditAction, CommitError, Committed};
 use apelora_fencing::{Limits, Write};
 use apelora_lab::proxy::{CommitFault, Mode};
-use apelora_store::{Engine, LeaderConfig, Store};
+use apelora_store::{LeaderConfig, Store};
 
 use super::permits::request;
 use super::rig::{
     ManualClock, NodeLockGuard, commit, fail_member, holder, intent, lead, online, record_id, secs, success,
 };
-use crate::lab::{Lab, make_node, on_every_engine};
+use crate::lab::{SharedLab, make_node};
 
-fn has_no_network(lab: &Lab) -> bool {
-    lab.engine == Engine::Sqlite
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_commit_without_an_answer_is_unknown_and_reading_back_tells() {
-    on_every_engine(|lab| async move {
-        if has_no_network(&lab) {
-            return;
-        }
+on_engines!(
+    [postgres, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_commit_without_an_answer_is_unknown_and_reading_back_tells(lab: SharedLab) {
         let direct = lab.store().await;
         make_node(&direct, "a").await;
         let (proxy, proxied) = lab.proxy().await;
@@ -83,16 +77,13 @@ async fn a_commit_without_an_answer_is_unknown_and_reading_back_tells() {
         let audited = "SELECT COUNT(*) FROM apelora_audit WHERE action = 'cluster.member.power_off'";
         assert_eq!(lab.number(audited).await, 3);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_proof").await, 3);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_transaction_that_the_database_gave_up_is_run_again() {
-    on_every_engine(|lab| async move {
-        if has_no_network(&lab) {
-            return;
-        }
+on_engines!(
+    [postgres, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_transaction_that_the_database_gave_up_is_run_again(lab: SharedLab) {
         lab.store().await;
         let (proxy, proxied) = lab.proxy().await;
         let store = Store::connect(&proxied).await.unwrap();
@@ -109,9 +100,8 @@ async fn a_transaction_that_the_database_gave_up_is_run_again() {
         proxy.plan(&[]);
         assert_eq!(store.stored_members().await.unwrap().len(), 1);
         assert_eq!(store.health().retries.deadlock + store.health().retries.serialization, 2 + 5);
-    })
-    .await;
-}
+    }
+);
 
 /// Returns settings with a one-second statement timeout, so that calls through a stalled proxy fail quickly.
 fn short_timeout_config() -> LeaderConfig {
@@ -119,12 +109,10 @@ fn short_timeout_config() -> LeaderConfig {
     LeaderConfig::new(limits, "w1")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_database_that_does_not_answer_stops_neither_renewal_nor_writes_for_long() {
-    on_every_engine(|lab| async move {
-        if has_no_network(&lab) {
-            return;
-        }
+on_engines!(
+    [postgres, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_database_that_does_not_answer_stops_neither_renewal_nor_writes_for_long(lab: SharedLab) {
         lab.store().await;
         let (proxy, proxied) = lab.proxy().await;
         let store = Store::connect(&proxied).await.unwrap();
@@ -143,16 +131,13 @@ async fn a_database_that_does_not_answer_stops_neither_renewal_nor_writes_for_lo
         proxy.set(Mode::Forward);
         assert_eq!(leader.renew().await, Ok(deadline + secs(10)));
         commit(&leader, online("a")).await;
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_renewal_waits_for_nobody_elses_statements() {
-    on_every_engine(|lab| async move {
-        if has_no_network(&lab) {
-            return;
-        }
+on_engines!(
+    [postgres, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_renewal_waits_for_nobody_elses_statements(lab: SharedLab) {
         let mut config = lab.config.clone();
         config.connections = 1;
         Store::upgrade(&config).await.unwrap();
@@ -171,16 +156,15 @@ async fn a_renewal_waits_for_nobody_elses_statements() {
         }
         held.unlock().await;
         commit(&leader, online("a")).await;
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_renewal_on_a_connection_that_broke_is_unknown_once_and_the_next_has_another_one() {
-    on_every_engine(|lab| async move {
-        if has_no_network(&lab) {
-            return;
-        }
+on_engines!(
+    [postgres, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_renewal_on_a_connection_that_broke_is_unknown_once_and_the_next_has_another_one(
+        lab: SharedLab,
+    ) {
         lab.store().await;
         let (proxy, proxied) = lab.proxy().await;
         let store = Store::connect(&proxied).await.unwrap();
@@ -196,6 +180,5 @@ async fn a_renewal_on_a_connection_that_broke_is_unknown_once_and_the_next_has_a
             assert_eq!(leader.renew().await, Err(CommitError::Unknown));
             assert!(leader.renew().await.is_ok(), "{fault:?}");
         }
-    })
-    .await;
-}
+    }
+);

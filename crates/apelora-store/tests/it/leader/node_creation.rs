@@ -9,7 +9,7 @@ use apelora_store::{AuditQuery, Cell, CreatedNode, Engine, LeaderHandle, NodeCol
 use uuid::Uuid;
 
 use super::rig::{away, commit, config, lead, secs, uuid, watched};
-use crate::lab::{add, on_engine, on_every_engine, operate, stamp, system};
+use crate::lab::{SharedLab, add, on_engine, operate, stamp, system};
 use crate::schema::ironic_schema;
 
 /// Stores a member as Online. `None` stands for a missing or placeholder hardware UUID.
@@ -44,9 +44,9 @@ async fn is_locked(store: &Store, member: &str) -> bool {
     store.persisted(&config()).await.unwrap().members[&MemberName::from(member)].power_locked
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn every_member_gets_a_node_of_its_own_once() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn every_member_gets_a_node_of_its_own_once(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         let names = ["a", "clone-1", "clone-2", "no uuid"];
@@ -85,13 +85,12 @@ async fn every_member_gets_a_node_of_its_own_once() {
         commit(&leader, away("clone-2")).await;
         assert_eq!(commit(&leader, watched("clone-2", 1)).await.warnings, []);
         assert_eq!(lab.texts("SELECT name FROM nodes WHERE fault IS NOT NULL").await, ["clone-2"]);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_node_outlives_a_new_board_and_a_deleted_one_is_created_again() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_node_outlives_a_new_board_and_a_deleted_one_is_created_again(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         report(&leader, "a", Some(uuid(1))).await;
@@ -108,13 +107,12 @@ async fn a_node_outlives_a_new_board_and_a_deleted_one_is_created_again() {
         store.shift_clock(secs(3_600));
         assert_eq!(leader.ensure_nodes(&["a".into()].into()).await, Err(CommitError::Deposed));
         assert_eq!(lab.number("SELECT COUNT(*) FROM nodes").await, 0);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn nodes_that_people_created_are_kept_in_any_spelling() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn nodes_that_people_created_are_kept_in_any_spelling(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         let value = |n: u8, order| Uuid::from_bytes(uuid(n).encoded(order));
@@ -147,13 +145,12 @@ async fn nodes_that_people_created_are_kept_in_any_spelling() {
             (node_of(&store, "y").await, node_of(&store, "z").await),
             (Some(created.uuid), Some(shared))
         );
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_node_with_a_members_name_is_not_bound_and_a_projects_node_decides_nothing() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_node_with_a_members_name_is_not_bound_and_a_projects_node_decides_nothing(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         let (stray, owned) = (uuid(8).to_string(), uuid(9).to_string());
@@ -181,9 +178,8 @@ async fn a_node_with_a_members_name_is_not_bound_and_a_projects_node_decides_not
         commit(&leader, Write::NodeBindings(vec![("b".into(), Some(mapped))])).await;
         assert_eq!(node_of(&store, "b").await, Some(mapped.simple().to_string()));
         assert!(!store.persisted(&config()).await.unwrap().members[&MemberName::from("b")].disable_power_off);
-    })
-    .await;
-}
+    }
+);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn ironics_database_gets_no_nodes() {

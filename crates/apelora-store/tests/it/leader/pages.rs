@@ -7,11 +7,11 @@ use apelora_store::{AuditQuery, Direction, RecordQuery};
 
 use super::rig::{away, commit, fail_member, intent, lead, online, record_id, secs, unsuccessful, watched};
 use super::rows::{instance, trail};
-use crate::lab::on_every_engine;
+use crate::lab::SharedLab;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn pages_of_records_and_of_the_trail() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn pages_of_records_and_of_the_trail(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         for member in ["a", "b", "a", "b", "a"] {
@@ -56,13 +56,12 @@ async fn pages_of_records_and_of_the_trail() {
                 .len(),
             2
         );
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn status_inventory_and_restarts_are_told_with_their_age() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn status_inventory_and_restarts_are_told_with_their_age(lab: SharedLab) {
         let store = lab.store().await;
         assert_eq!(store.leader_status().await.unwrap(), None);
         let leader = lead(&store).await;
@@ -131,13 +130,12 @@ async fn status_inventory_and_restarts_are_told_with_their_age() {
         let recovered = "cluster.member.recovered";
         assert_eq!(actual, [(recovered, "failed"), (recovered, "success")]);
         assert_eq!(rows[0].summary, "db of project default, which ran on s1, was not restarted: no room.");
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn restarts_of_before_go_when_a_later_life_was_proven_off_and_not_earlier() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn restarts_of_before_go_when_a_later_life_was_proven_off_and_not_earlier(lab: SharedLab) {
         let store = lab.store().await;
         let day = 86_400;
         let restart = |member: &str, incarnation, step: RestartStep| RecoveryRow {
@@ -180,6 +178,5 @@ async fn restarts_of_before_go_when_a_later_life_was_proven_off_and_not_earlier(
         assert_eq!(left("s2").await.len(), RestartStep::ALL.len());
         assert_eq!(prune(30).await, 0);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_proof").await, 3);
-    })
-    .await;
-}
+    }
+);

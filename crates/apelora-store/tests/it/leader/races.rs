@@ -11,15 +11,15 @@ use apelora_fencing::time::BootTime;
 use apelora_fencing::write::{AuditedRefusal, CommitError, Committed, GuardValues};
 use apelora_fencing::{Limits, ReasonCode, Write};
 use apelora_maintenance::Scope;
-use apelora_store::{AuditQuery, Engine, LeaderConfig, LeaderHandle, OffConfirmation, ProofQuery, Store};
+use apelora_store::{AuditQuery, LeaderConfig, LeaderHandle, OffConfirmation, ProofQuery, Store};
 use tokio::task::JoinSet;
 
 use super::permits::request;
 use super::rig::{
-    ManualClock, NodeLockGuard, commit, config, fail_member, holder, intent, lead, lead_as, online,
+    self, ManualClock, NodeLockGuard, commit, config, fail_member, holder, intent, lead, lead_as, online,
     record_id, secs, success,
 };
-use crate::lab::{Lab, authority, make_node, on_every_engine, stamp};
+use crate::lab::{Lab, SharedLab, authority, make_node, stamp};
 
 /// Returns a write that creates an audit row.
 fn audited_write() -> Write {
@@ -69,13 +69,11 @@ async fn fingerprint(lab: &Lab) -> Vec<i64> {
     numbers
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_takeover_waits_for_a_write_that_began_before_it() {
-    on_every_engine(|lab| async move {
-        if lab.engine == Engine::Sqlite {
-            // SQLite has only one writer. `no_write_of_an_older_leader_follows_one_of_a_newer` covers it.
-            return;
-        }
+// SQLite has only one writer. `no_write_of_an_older_leader_follows_one_of_a_newer` covers it.
+on_engines!(
+    [postgres, mariadb],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_takeover_waits_for_a_write_that_began_before_it(lab: SharedLab) {
         let store = lab.store().await;
         let node = make_node(&store, "a").await;
         // The intent reads the node's entries, so this test can delay it by locking the node.
@@ -126,13 +124,12 @@ async fn a_takeover_waits_for_a_write_that_began_before_it() {
         assert_eq!(old.permit(request(record, false)).await.0.map(drop), Err(CommitError::Deposed));
         assert_eq!(old.renew().await, Err(CommitError::Deposed));
         assert_eq!(fingerprint(&lab).await, before);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn no_write_of_an_older_leader_follows_one_of_a_newer() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn no_write_of_an_older_leader_follows_one_of_a_newer(lab: SharedLab) {
         lab.store().await;
         let clock = Arc::new(AtomicU64::new(0));
         let mut workers = JoinSet::new();
@@ -175,13 +172,12 @@ async fn no_write_of_an_older_leader_follows_one_of_a_newer() {
             epochs.iter().collect::<std::collections::BTreeSet<_>>().len()
         );
         assert!(epochs.last() > epochs.first(), "there was no takeover");
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn an_expired_lease_is_neither_renewed_nor_written_under() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn an_expired_lease_is_neither_renewed_nor_written_under(lab: SharedLab) {
         let store = lab.store().await;
         let (me, clock) = (holder(), Arc::<ManualClock>::default());
         clock.advance(secs(100));
@@ -215,13 +211,12 @@ async fn an_expired_lease_is_neither_renewed_nor_written_under() {
         again.resign().await;
         let lease = store.lease().await.unwrap();
         assert_eq!((lease.holder, lease.epoch, lease.expires_in), (Some(me), Epoch(2), None));
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn of_twenty_campaigners_one_leads_and_the_epoch_only_grows() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn of_twenty_campaigners_one_leads_and_the_epoch_only_grows(lab: SharedLab) {
         let store = lab.store().await;
         let stores = [store.clone(), Store::connect(&lab.config).await.unwrap()];
         for round in 1..=4 {
@@ -241,13 +236,12 @@ async fn of_twenty_campaigners_one_leads_and_the_epoch_only_grows() {
             }
         }
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_leader_lease").await, 1);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_persons_word_at_the_same_moment_comes_before_or_after_and_never_between() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_persons_word_at_the_same_moment_comes_before_or_after_and_never_between(lab: SharedLab) {
         let store = lab.store().await;
         make_node(&store, "a").await;
         // A second store acts as another process.
@@ -287,7 +281,7 @@ async fn a_persons_word_at_the_same_moment_comes_before_or_after_and_never_betwe
                         if is_stored {
                             let permit = leader.permit(request(record, false)).await.0.map(drop);
                             assert_eq!(permit, Err(CommitError::Refused(ReasonCode::PersonConfirmed)));
-                            let last = super::rig::unsuccessful(record, ReasonCode::PersonConfirmed, false);
+                            let last = rig::unsuccessful(record, ReasonCode::PersonConfirmed, false);
                             commit(&leader, Write::Final(last)).await;
                         }
                         is_stored
@@ -304,7 +298,7 @@ async fn a_persons_word_at_the_same_moment_comes_before_or_after_and_never_betwe
                         assert_eq!(row.permit_at.is_some(), permit.is_ok());
                         let reason =
                             if permit.is_ok() { ReasonCode::NeverOff } else { ReasonCode::PersonConfirmed };
-                        let last = super::rig::unsuccessful(record, reason, permit.is_ok());
+                        let last = rig::unsuccessful(record, reason, permit.is_ok());
                         commit(&leader, Write::Final(last)).await;
                         permit.is_ok()
                     }
@@ -342,13 +336,12 @@ async fn a_persons_word_at_the_same_moment_comes_before_or_after_and_never_betwe
         let finals = "SELECT COUNT(*) FROM apelora_audit WHERE action = 'cluster.member.power_off'";
         let records = "SELECT COUNT(*) FROM apelora_fence_record";
         assert_eq!(lab.number(finals).await, lab.number(records).await);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_member_that_is_first_seen_and_first_confirmed_at_the_same_moment_is_both() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_member_that_is_first_seen_and_first_confirmed_at_the_same_moment_is_both(lab: SharedLab) {
         let store = lab.store().await;
         let server = Store::connect(&lab.config).await.unwrap();
         let leader = lead(&store).await;
@@ -357,19 +350,18 @@ async fn a_member_that_is_first_seen_and_first_confirmed_at_the_same_moment_is_b
             let confirmation = OffConfirmation { member: name.as_str().into(), ..confirmation(0) };
             let at = stamp();
             let (confirmed, seen) =
-                tokio::join!(server.confirm_off(&confirmation, &at), leader.commit(super::rig::away(&name)),);
+                tokio::join!(server.confirm_off(&confirmation, &at), leader.commit(rig::away(&name)),);
             assert!(confirmed.is_ok() && seen.result.is_ok(), "{confirmed:?} {seen:?}");
         }
         let members = store.stored_members().await.unwrap();
         assert_eq!(members.len(), 12);
         assert!(members.iter().all(|m| m.row.is_proven_off()));
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_refused_write_leaves_nothing() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_refused_write_leaves_nothing(lab: SharedLab) {
         let store = lab.store().await;
         make_node(&store, "a").await;
         let leader = lead(&store).await;
@@ -399,6 +391,5 @@ async fn a_refused_write_leaves_nothing() {
              intent_at, off_readings, other_readings, open_slot, touched FROM apelora_fence_record";
         let lab = lab.clone();
         assert!(tokio::spawn(async move { lab.sql(second).await }).await.is_err());
-    })
-    .await;
-}
+    }
+);

@@ -5,11 +5,11 @@ use apelora_fencing::{ReasonCode, World, Write};
 
 use super::permits::request;
 use super::rig::{commit, config, fail_member, intent, lead, record_id, unsuccessful};
-use crate::lab::on_every_engine;
+use crate::lab::SharedLab;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_request_that_the_bmc_refused_is_no_power_off() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_request_that_the_bmc_refused_is_no_power_off(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         fail_member(&leader, "a").await;
@@ -24,13 +24,12 @@ async fn a_request_that_the_bmc_refused_is_no_power_off() {
         assert_eq!(sends.iter().map(|send| send.is_refused).collect::<Vec<_>>(), [true, true, false]);
         let refused = leader.commit(Write::Intent(intent("a", 1, record_id()))).await.result;
         assert_eq!(refused, Err(CommitError::Refused(ReasonCode::PoweredOffRecently)));
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_failure_keeps_every_sent_request_and_only_the_first_and_the_latest_refusals() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_failure_keeps_every_sent_request_and_only_the_first_and_the_latest_refusals(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         fail_member(&leader, "a").await;
@@ -69,6 +68,5 @@ async fn a_failure_keeps_every_sent_request_and_only_the_first_and_the_latest_re
         assert_eq!(store.prune_refused_records(day).await.unwrap(), 11);
         assert_eq!(lab.number(records_with_evidence).await, 1);
         assert!(store.fence_record_world(sent).await.unwrap().is_some());
-    })
-    .await;
-}
+    }
+);

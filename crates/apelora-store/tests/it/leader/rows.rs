@@ -24,7 +24,7 @@ use super::rig::{
     away, commit, config, fail_member, intent, lead, lease_dead, online, record_id, recorded_lease, secs,
     success, unsuccessful, uuid, watched,
 };
-use crate::lab::{authority, make_node, on_every_engine, stamp};
+use crate::lab::{SharedLab, authority, make_node, stamp};
 
 /// Returns the audit rows of a member, newest first.
 pub async fn trail(store: &Store, member: &str) -> Vec<AuditRecord> {
@@ -84,13 +84,13 @@ fn confirmation(member: &str, shown: u64) -> OffConfirmation {
     }
 }
 
-/// No evidence may have a timestamp later than the closing of its fence record.
-///
-/// Evidence offsets count from the decision. If storing the intent is slow, the record opens much later, so
-/// adding the offsets to its opening time would give timestamps that are too late.
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn nothing_is_seen_after_the_end_of_its_record() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    /// No evidence may have a timestamp later than the closing of its fence record.
+    ///
+    /// Evidence offsets count from the decision. If storing the intent is slow, the record opens much later, so
+    /// adding the offsets to its opening time would give timestamps that are too late.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn nothing_is_seen_after_the_end_of_its_record(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         fail_member(&leader, "s1").await;
@@ -106,13 +106,12 @@ async fn nothing_is_seen_after_the_end_of_its_record() {
         assert_eq!(row.first_off_at, Some(end - Duration::from_millis(1_500)));
         let actual = evidence(&trail(&store, "s1").await[1]);
         assert_eq!(actual["times"]["second_off_at"], actual["times"]["final_at"]);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_power_off_leaves_everything_that_is_to_be_known() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_power_off_leaves_everything_that_is_to_be_known(lab: SharedLab) {
         let store = lab.store().await;
         let node = make_node(&store, "s1").await;
         let leader = lead(&store).await;
@@ -227,13 +226,12 @@ async fn a_power_off_leaves_everything_that_is_to_be_known() {
         store.shift_clock(secs(20));
         leader.renew().await.unwrap();
         assert_eq!(store.persisted(&config()).await.unwrap().sends.len(), 1);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn the_loop_guard_counts_by_name_and_hardware_until_the_member_is_back() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn the_loop_guard_counts_by_name_and_hardware_until_the_member_is_back(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         fail_member(&leader, "s1").await;
@@ -282,13 +280,12 @@ async fn the_loop_guard_counts_by_name_and_hardware_until_the_member_is_back() {
         assert_eq!(open(&leader, "s4", 2, 4).await, Err(CommitError::Refused(ReasonCode::HistoryLost)));
         fail_member(&leader, "s3").await;
         assert_eq!(open(&leader, "s3", 1, 3).await, Ok(Committed::Done), "it was Online after the gap");
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn refusals_checks_and_proofs_without_a_record_are_audited() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn refusals_checks_and_proofs_without_a_record_are_audited(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         let refusal = AuditedRefusal {
@@ -377,13 +374,12 @@ async fn refusals_checks_and_proofs_without_a_record_are_audited() {
         let voided: Vec<_> =
             proofs.iter().map(|p| (p.member.as_str(), p.voided.as_ref().and_then(OpenEnum::known))).collect();
         assert_eq!(voided, [("b", Some(VoidReason::Withdrawn)), ("a", None)]);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_proof_of_an_unknown_kind_proves_nothing_and_stays() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_proof_of_an_unknown_kind_proves_nothing_and_stays(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         for member in ["a", "b", "c"] {
@@ -421,13 +417,12 @@ async fn a_proof_of_an_unknown_kind_proves_nothing_and_stays() {
         commit(&leader, away("b")).await;
         commit(&leader, watched("b", 2)).await;
         assert_eq!(proven().await[1], (true, false));
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_persons_word_is_kept_whatever_comes_after() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_persons_word_is_kept_whatever_comes_after(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         fail_member(&leader, "a").await;
@@ -490,14 +485,13 @@ async fn a_persons_word_is_kept_whatever_comes_after() {
         let later = ProofQuery { before: Some(proofs[0].seq), ..query };
         let ids: Vec<_> = store.proofs(&later).await.unwrap().iter().map(|p| p.id).collect();
         assert_eq!(ids, [proofs[1].id]);
-    })
-    .await;
-}
+    }
+);
 
-/// A proof from a backup may be outdated: the member may have come back since.
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn after_a_restore_no_older_proof_counts_and_no_older_worker_leads() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    /// A proof from a backup may be outdated: the member may have come back since.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn after_a_restore_no_older_proof_counts_and_no_older_worker_leads(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         for member in ["dead", "sent"] {
@@ -535,6 +529,5 @@ async fn after_a_restore_no_older_proof_counts_and_no_older_worker_leads() {
         well.uuid = Some(uuid(5));
         commit(&next, Write::Intent(well)).await;
         assert_eq!(store.record_restore(&stamp()).await.unwrap(), 3);
-    })
-    .await;
-}
+    }
+);

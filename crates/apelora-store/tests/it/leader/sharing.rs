@@ -3,7 +3,7 @@
 use apelora_sharing::{Head, HostReport, ListedHost, REPORT_LIFETIME, Role};
 use apelora_store::AuditQuery;
 
-use crate::lab::{on_every_engine, stamp, system};
+use crate::lab::{SharedLab, stamp, system};
 
 fn head(number: u64, digest: &str, hosts: &[&str]) -> Head {
     let hosts =
@@ -11,9 +11,9 @@ fn head(number: u64, digest: &str, hosts: &[&str]) -> Head {
     Head { number, digest: digest.to_owned(), hosts: hosts.collect(), ..Head::default() }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_changes_to_one_version_only_one_counts() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn of_two_changes_to_one_version_only_one_counts(lab: SharedLab) {
         let store = lab.store().await;
         let (changes, actor, stamps) = (["x".repeat(400)], system(), [stamp(), stamp(), stamp(), stamp()]);
         assert_eq!(store.shared_configuration().await.unwrap(), None);
@@ -43,6 +43,5 @@ async fn of_two_changes_to_one_version_only_one_counts() {
         assert_eq!(store.audit(&AuditQuery { limit: 10, ..AuditQuery::default() }).await.unwrap().len(), 2);
         store.shift_clock(REPORT_LIFETIME * 2);
         assert_eq!(store.shared_configuration().await.unwrap().unwrap().newest_supplied(), None);
-    })
-    .await;
-}
+    }
+);

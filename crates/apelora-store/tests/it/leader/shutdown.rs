@@ -12,7 +12,7 @@ use apelora_store::{LeaderHandle, MemberFlag, NodePatch, Store};
 
 use super::permits::request;
 use super::rig::{commit, config, fail_member, intent, lead, online, record_id, secs, unsuccessful};
-use crate::lab::{add, by_uuid, make_node_with, on_every_engine, operate, stamp, system};
+use crate::lab::{SharedLab, add, by_uuid, make_node_with, on_engine, operate, stamp, system};
 
 /// Takes the lock of a known member. Returns the UUID of the node that has the entry.
 async fn take(store: &Store, member: &str) -> Option<String> {
@@ -37,9 +37,9 @@ async fn entries(store: &Store, node: &str) -> Vec<Entry> {
     store.entries(&by_uuid(node)).await.unwrap().unwrap().entries
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_shutdown_lock_and_a_persons_lock_are_independent() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_shutdown_lock_and_a_persons_lock_are_independent(lab: SharedLab) {
         let store = lab.store().await;
         let node = make_node_with(&store, "a", NodePatch::new()).await;
         let leader = lead(&store).await;
@@ -67,58 +67,57 @@ async fn a_shutdown_lock_and_a_persons_lock_are_independent() {
             let query = format!("SELECT COUNT(*) FROM apelora_audit WHERE action = '{action}'");
             assert_eq!(lab.number(&query).await, count, "{action}");
         }
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_shutdown_lock_refuses_a_power_off_and_is_renewed_with_or_without_a_node() {
-    for has_node in [true, false] {
-        on_every_engine(|lab| async move {
-            let store = lab.store().await;
-            let node = make_node_with(&store, if has_node { "a" } else { "n" }, NodePatch::new()).await;
-            let leader = lead(&store).await;
-            fail_member(&leader, "a").await;
-            lab.bind_members().await;
-            assert_eq!(store.take_shutdown_lock(&"b".into(), &system(), &stamp()).await.unwrap(), None);
-
-            let record = record_id();
-            commit(&leader, Write::Intent(intent("a", 1, record))).await;
-            assert_eq!(take(&store, "a").await.is_some(), has_node);
-            let refused = CommitError::Refused(ReasonCode::PowerLocked);
-            assert_eq!(leader.permit(request(record, false)).await.0.err(), Some(refused));
-            commit(&leader, Write::Final(unsuccessful(record, ReasonCode::PowerLocked, false))).await;
-            assert_eq!(leader.commit(Write::Intent(intent("a", 1, record_id()))).await.result, Err(refused));
-            let members = BTreeSet::from([MemberName::from("a")]);
-            assert_eq!(store.members_in_maintenance(&members).await.unwrap(), members);
-
-            // The leader decides to end the lock, but the member has begun another shutdown meanwhile.
-            store.shift_clock(secs(15));
-            let age = row(&store, "a").await.shutdown_lock.unwrap();
-            assert!(age >= secs(15), "{age:?}");
-            take(&store, "a").await;
-            end(&leader, age).await;
-            assert!(row(&store, "a").await.shutdown_lock.is_some_and(|renewed| renewed < age));
-            assert_eq!(entries(&store, &node).await.len(), usize::from(has_node));
-            end(&leader, Duration::ZERO).await;
-            assert_eq!((locks(&store).await, entries(&store, &node).await), ((false, false), vec![]));
-
-            take(&store, "a").await;
-            assert!(
-                store
-                    .clear_flag(MemberFlag::Booting, &"a".into(), &system(), "it hangs", &stamp())
-                    .await
-                    .unwrap()
-            );
-            commit(&leader, Write::Intent(intent("a", 1, record_id()))).await;
-        })
-        .await;
     }
+);
+
+async fn check_shutdown_lock(lab: SharedLab, has_node: bool) {
+    let store = lab.store().await;
+    let node = make_node_with(&store, if has_node { "a" } else { "n" }, NodePatch::new()).await;
+    let leader = lead(&store).await;
+    fail_member(&leader, "a").await;
+    lab.bind_members().await;
+    assert_eq!(store.take_shutdown_lock(&"b".into(), &system(), &stamp()).await.unwrap(), None);
+
+    let record = record_id();
+    commit(&leader, Write::Intent(intent("a", 1, record))).await;
+    assert_eq!(take(&store, "a").await.is_some(), has_node);
+    let refused = CommitError::Refused(ReasonCode::PowerLocked);
+    assert_eq!(leader.permit(request(record, false)).await.0.err(), Some(refused));
+    commit(&leader, Write::Final(unsuccessful(record, ReasonCode::PowerLocked, false))).await;
+    assert_eq!(leader.commit(Write::Intent(intent("a", 1, record_id()))).await.result, Err(refused));
+    let members = BTreeSet::from([MemberName::from("a")]);
+    assert_eq!(store.members_in_maintenance(&members).await.unwrap(), members);
+
+    // The leader decides to end the lock, but the member has begun another shutdown meanwhile.
+    store.shift_clock(secs(15));
+    let age = row(&store, "a").await.shutdown_lock.unwrap();
+    assert!(age >= secs(15), "{age:?}");
+    take(&store, "a").await;
+    end(&leader, age).await;
+    assert!(row(&store, "a").await.shutdown_lock.is_some_and(|renewed| renewed < age));
+    assert_eq!(entries(&store, &node).await.len(), usize::from(has_node));
+    end(&leader, Duration::ZERO).await;
+    assert_eq!((locks(&store).await, entries(&store, &node).await), ((false, false), vec![]));
+
+    take(&store, "a").await;
+    assert!(
+        store.clear_flag(MemberFlag::Booting, &"a".into(), &system(), "it hangs", &stamp()).await.unwrap()
+    );
+    commit(&leader, Write::Intent(intent("a", 1, record_id()))).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_reserved_or_shared_node_is_left_alone() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_shutdown_lock_refuses_a_power_off_and_is_renewed_with_or_without_a_node(lab: SharedLab) {
+        let engine = lab.engine;
+        check_shutdown_lock(lab, true).await;
+        on_engine(engine, |lab| check_shutdown_lock(lab, false)).await;
+    }
+);
+
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_reserved_or_shared_node_is_left_alone(lab: SharedLab) {
         let store = lab.store().await;
         let node = make_node_with(&store, "n", NodePatch::new()).await;
         let leader = lead(&store).await;
@@ -138,6 +137,5 @@ async fn a_reserved_or_shared_node_is_left_alone() {
         end(&leader, Duration::ZERO).await;
         assert_eq!(take(&store, "a").await, None);
         assert_eq!((locks(&store).await, entries(&store, &node).await), ((false, true), vec![]));
-    })
-    .await;
-}
+    }
+);

@@ -7,7 +7,7 @@ use apelora_store::{LeaderHandle, Store};
 use serde_json::json;
 
 use super::rig::lead;
-use crate::lab::on_every_engine;
+use crate::lab::SharedLab;
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
@@ -32,9 +32,9 @@ async fn states(store: &Store) -> Vec<(String, MemberState, bool)> {
     states.into_iter().map(|past| (past.member.to_string(), past.state, past.ended_ago.is_none())).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_row_is_written_for_each_change_and_kept_for_a_day() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_row_is_written_for_each_change_and_kept_for_a_day(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         let state = |member: &str, state, lasts| (member.to_owned(), state, lasts);
@@ -67,6 +67,5 @@ async fn a_row_is_written_for_each_change_and_kept_for_a_day() {
             2,
             "old states are deleted"
         );
-    })
-    .await;
-}
+    }
+);

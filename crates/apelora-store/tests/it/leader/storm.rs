@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::permits::request;
 use super::rig::{fail_member, intent, lead_as, online, record_id, secs, success, unsuccessful};
-use crate::lab::{authority, make_node, on_every_engine, operate, set, stamp, system};
+use crate::lab::{SharedLab, authority, make_node, operate, set, stamp, system};
 
 const MEMBERS: [&str; 3] = ["a", "b", "c"];
 const ROUNDS: u64 = 5;
@@ -89,9 +89,9 @@ async fn power_off(leader: &LeaderHandle, name: &'static str, incarnation: u64) 
     assert!(done.result.is_ok(), "{done:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn everybody_at_one_node_at_once_comes_to_an_end() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn everybody_at_one_node_at_once_comes_to_an_end(lab: SharedLab) {
         let store = lab.store().await;
         let server = Store::connect(&lab.config).await.unwrap();
         for name in MEMBERS {
@@ -140,6 +140,5 @@ async fn everybody_at_one_node_at_once_comes_to_an_end() {
         let fenced = lab.number("SELECT COUNT(*) FROM apelora_fence_record WHERE status = 'fenced'").await;
         assert!(fenced >= 7, "{fenced} power-offs came to their end");
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_fence_record WHERE open_slot = 1").await, 0);
-    })
-    .await;
-}
+    }
+);

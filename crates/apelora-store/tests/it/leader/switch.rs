@@ -8,13 +8,13 @@ use apelora_store::AuditQuery;
 
 use super::permits::request;
 use super::rig::{commit, config, fail_member, intent, lead, record_id, recorded_lease, watched};
-use crate::lab::{on_every_engine, stamp, system};
+use crate::lab::{SharedLab, stamp, system};
 
 const REFUSED: CommitError = CommitError::Refused(ReasonCode::DryRun);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_disable_a_leader_that_knows_nothing_of_it_can_begin_nothing() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn after_disable_a_leader_that_knows_nothing_of_it_can_begin_nothing(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         let record = record_id();
@@ -41,13 +41,12 @@ async fn after_disable_a_leader_that_knows_nothing_of_it_can_begin_nothing() {
         leader.permit(request(record, false)).await.0.unwrap();
         commit(&leader, takeover).await;
         leader.store_recovery(&row(RestartStep::Starting)).await.unwrap();
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_change_is_audited_once_and_outlasts_leaders_and_restores() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn each_change_is_audited_once_and_outlasts_leaders_and_restores(lab: SharedLab) {
         let store = lab.store().await;
         assert_eq!(store.persisted(&config()).await.unwrap().enabled, None);
         for (enabled, is_change) in [(true, true), (true, false), (false, true), (false, false)] {
@@ -66,6 +65,5 @@ async fn each_change_is_audited_once_and_outlasts_leaders_and_restores() {
         lead(&store).await.resign().await;
         store.record_restore(&stamp()).await.unwrap();
         assert_eq!(store.lease().await.unwrap().enabled, Some(false));
-    })
-    .await;
-}
+    }
+);

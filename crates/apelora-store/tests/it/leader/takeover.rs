@@ -8,16 +8,16 @@ use serde_json::Value;
 
 use super::rig::{commit, fail_member, lead, lease_dead, online, recorded_lease, watched};
 use super::rows::trail;
-use crate::lab::on_every_engine;
+use crate::lab::SharedLab;
 
 fn step(member: &str, result: Option<Result<(), String>>) -> Write {
     let (member, incarnation) = (member.into(), Incarnation(1));
     Write::LockTakeover(LockTakeover { member, incarnation, lease: recorded_lease(), timestamp: 77, result })
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn only_an_uncontradicted_power_off_permits_it_and_every_result_is_audited() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn only_an_uncontradicted_power_off_permits_it_and_every_result_is_audited(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
         let refused = Err(CommitError::Refused(ReasonCode::BackOnline));
@@ -50,6 +50,5 @@ async fn only_an_uncontradicted_power_off_permits_it_and_every_result_is_audited
         );
         let evidence: Value = serde_json::from_str(&rows[0].evidence).unwrap();
         assert_eq!((&evidence["lease"]["generation"], &evidence["timestamp"]), (&4.into(), &77.into()));
-    })
-    .await;
-}
+    }
+);

@@ -6,10 +6,10 @@ use apelora_fencing::Write;
 use apelora_fencing::identity::OwnUuid;
 use apelora_fencing::ids::MemberName;
 use apelora_fencing::write::{Observation, ObservedMember, OnlineDetails};
-use apelora_store::{Engine, NodeColumn, Store};
+use apelora_store::{NodeColumn, Store};
 
 use super::rig::{commit, config, fail_member, lead, online, uuid, watched};
-use crate::lab::{Lab, add, by_uuid, on_engine, on_every_engine, operate, stamp, system};
+use crate::lab::{Lab, SharedLab, add, by_uuid, on_engine, operate, stamp, system};
 use crate::schema::ironic_schema;
 
 fn node(number: u8) -> String {
@@ -36,12 +36,10 @@ async fn reported(lab: &Lab) -> Vec<String> {
     Store::former_nodes(&lab.config).await.unwrap().iter().map(|(member, _)| member.to_string()).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_binding_by_name_is_kept_or_reported_and_no_entry_stops_counting() {
-    on_every_engine(|lab| async move {
-        if lab.is_mysql().await {
-            return;
-        }
+on_engines!(
+    [sqlite, postgres, mariadb_only],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_binding_by_name_is_kept_or_reported_and_no_entry_stops_counting(lab: SharedLab) {
         Store::upgrade_to(&lab.config, Some(5)).await.unwrap();
         namesakes(&lab, 1, "free", "NULL, NULL").await;
         namesakes(&lab, 2, "leased", "NULL, 'shop'").await;
@@ -74,54 +72,52 @@ async fn a_binding_by_name_is_kept_or_reported_and_no_entry_stops_counting() {
         commit(&leader, Write::NodeBindings(vec![("owned".into(), Some(uuid(3).to_uuid()))])).await;
         assert!(bindings(&store).await.contains(&("owned".to_owned(), node(3))));
         assert_eq!(reported(&lab).await, ["leased"]);
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_binding_that_an_earlier_upgrade_lost_comes_back_unless_there_is_a_newer_one() {
-    for was_used_by_name in [true, false] {
-        on_every_engine(move |lab| async move {
-            if lab.is_mysql().await {
-                return;
-            }
-            Store::upgrade_to(&lab.config, Some(12)).await.unwrap();
-            for (number, name) in (1..).zip(["lost", "moved", "newer", "taken", "mapped"]) {
-                namesakes(&lab, number, name, "NULL, NULL").await;
-            }
-            let created = if was_used_by_name { "2026-01-01 00:00:00" } else { "2026-02-01 00:00:00" };
-            lab.sql(&format!(
-                "UPDATE apelora_migration SET applied_at = '{created}.000000' WHERE version < 6; \
-                 UPDATE apelora_migration SET applied_at = '2026-02-01 00:00:01.000000' WHERE version = 6; \
-                 UPDATE apelora_leader_lease SET cluster = 'c'; \
-                 UPDATE nodes SET created_at = '2026-03-01 00:00:00.000000' WHERE name = 'newer'; \
-                 UPDATE apelora_member SET hardware_uuid = '{}' WHERE member = 'lost'; \
-                 UPDATE apelora_member SET hardware_uuid = '{}' WHERE member = 'moved'; \
-                 UPDATE apelora_member SET node_uuid = '{}' WHERE member = 'mapped'",
-                node(9),
-                node(5),
-                node(4),
-            ))
-            .await;
-            let store = lab.store().await;
-            let mut expected = vec![("mapped".to_owned(), node(4)), ("moved".to_owned(), node(5))];
-            if was_used_by_name {
-                expected.insert(0, ("lost".to_owned(), node(1)));
-                assert_eq!(lead(&store).await.ensure_nodes(&["lost".into()].into()).await.unwrap(), []);
-            }
-            assert_eq!(bindings(&store).await, expected);
-            assert_eq!(reported(&lab).await, if was_used_by_name { vec!["moved"] } else { vec![] });
-        })
-        .await;
     }
+);
+
+async fn check_lost_binding(lab: SharedLab, was_used_by_name: bool) {
+    Store::upgrade_to(&lab.config, Some(12)).await.unwrap();
+    for (number, name) in (1..).zip(["lost", "moved", "newer", "taken", "mapped"]) {
+        namesakes(&lab, number, name, "NULL, NULL").await;
+    }
+    let created = if was_used_by_name { "2026-01-01 00:00:00" } else { "2026-02-01 00:00:00" };
+    lab.sql(&format!(
+        "UPDATE apelora_migration SET applied_at = '{created}.000000' WHERE version < 6; \
+         UPDATE apelora_migration SET applied_at = '2026-02-01 00:00:01.000000' WHERE version = 6; \
+         UPDATE apelora_leader_lease SET cluster = 'c'; \
+         UPDATE nodes SET created_at = '2026-03-01 00:00:00.000000' WHERE name = 'newer'; \
+         UPDATE apelora_member SET hardware_uuid = '{}' WHERE member = 'lost'; \
+         UPDATE apelora_member SET hardware_uuid = '{}' WHERE member = 'moved'; \
+         UPDATE apelora_member SET node_uuid = '{}' WHERE member = 'mapped'",
+        node(9),
+        node(5),
+        node(4),
+    ))
+    .await;
+    let store = lab.store().await;
+    let mut expected = vec![("mapped".to_owned(), node(4)), ("moved".to_owned(), node(5))];
+    if was_used_by_name {
+        expected.insert(0, ("lost".to_owned(), node(1)));
+        assert_eq!(lead(&store).await.ensure_nodes(&["lost".into()].into()).await.unwrap(), []);
+    }
+    assert_eq!(bindings(&store).await, expected);
+    assert_eq!(reported(&lab).await, if was_used_by_name { vec!["moved"] } else { vec![] });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn in_ironics_table_the_exact_name_binds_and_can_be_locked() {
-    on_engine(Engine::MariaDb, |lab| async move {
-        if lab.is_mysql().await {
-            return;
-        }
+on_engines!(
+    [sqlite, postgres, mariadb_only],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_binding_that_an_earlier_upgrade_lost_comes_back_unless_there_is_a_newer_one(lab: SharedLab) {
+        let engine = lab.engine;
+        check_lost_binding(lab, true).await;
+        on_engine(engine, |lab| check_lost_binding(lab, false)).await;
+    }
+);
+
+on_engines!(
+    [mariadb_only],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn in_ironics_table_the_exact_name_binds_and_can_be_locked(lab: SharedLab) {
         lab.sql("ALTER DATABASE CHARACTER SET utf8mb3 COLLATE utf8mb3_general_ci").await;
         lab.sql(&ironic_schema(lab.engine)).await;
         lab.sql("INSERT INTO alembic_version VALUES ('9fb44677ef15')").await;
@@ -149,16 +145,13 @@ async fn in_ironics_table_the_exact_name_binds_and_can_be_locked() {
                 "a power lock on node {number}"
             );
         }
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_fault_entry_outlives_a_lapsed_proof_and_ends_with_the_return() {
-    on_every_engine(|lab| async move {
-        if lab.is_mysql().await {
-            return;
-        }
+on_engines!(
+    [sqlite, postgres, mariadb_only],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_fault_entry_outlives_a_lapsed_proof_and_ends_with_the_return(lab: SharedLab) {
         Store::upgrade_to(&lab.config, Some(5)).await.unwrap();
         namesakes(&lab, 1, "a", "NULL, NULL").await;
         let store = lab.store().await;
@@ -190,13 +183,12 @@ async fn a_fault_entry_outlives_a_lapsed_proof_and_ends_with_the_return() {
         assert_eq!(faulty().await, ["a"]);
         commit(&leader, online("a")).await;
         assert_eq!(faulty().await, [""; 0]);
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_member_of_an_older_program_needs_no_hardware_answer_and_a_new_one_does() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_member_of_an_older_program_needs_no_hardware_answer_and_a_new_one_does(lab: SharedLab) {
         Store::upgrade_to(&lab.config, Some(14)).await.unwrap();
         namesakes(&lab, 1, "old", "NULL, NULL").await;
         let store = lab.store().await;
@@ -207,6 +199,5 @@ async fn a_member_of_an_older_program_needs_no_hardware_answer_and_a_new_one_doe
         let members = store.persisted(&config()).await.unwrap().members;
         let has_answer = |member: &str| members[&MemberName::from(member)].has_hardware_answer;
         assert_eq!((has_answer("old"), has_answer("new")), (true, false));
-    })
-    .await;
-}
+    }
+);

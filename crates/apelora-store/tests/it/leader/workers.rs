@@ -4,11 +4,11 @@ use apelora_fencing::HolderId;
 use apelora_fencing::worker_report::{REPORT_LIFETIME, WorkerReport};
 use uuid::Uuid;
 
-use crate::lab::on_every_engine;
+use crate::lab::SharedLab;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_report_counts_until_it_is_old_or_deleted() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_report_counts_until_it_is_old_or_deleted(lab: SharedLab) {
         let store = lab.store().await;
         assert!(!store.has_had_worker().await.unwrap());
         let [first, second] = [1, 2].map(|id| HolderId(Uuid::from_u128(id)));
@@ -36,17 +36,15 @@ async fn a_report_counts_until_it_is_old_or_deleted() {
             (store.worker_reports().await.unwrap(), store.has_had_worker().await.unwrap()),
             (vec![], true)
         );
-    })
-    .await;
-}
+    }
+);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_single_database_on_this_host_says_so() {
-    on_every_engine(|lab| async move {
+on_every_engine!(
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_single_database_on_this_host_says_so(lab: SharedLab) {
         let site = lab.store().await.database_site().await.unwrap();
         // MariaDB gives its host's name, which the worker compares with its own.
         let has_name = lab.config.url.engine() == apelora_store::Engine::MariaDb;
         assert_eq!((site.host.is_some(), site.copies), (has_name, 1), "{site:?}");
-    })
-    .await;
-}
+    }
+);
