@@ -49,19 +49,19 @@ macro_rules! at_each_step {
             use super::{Engine, Fault, Step, run_scenarios};
 
             #[test]
-            #[ignore = "run by scripts/test worker"]
+            #[ignore = "slow: waits for real timeouts; scripts/test worker"]
             fn sqlite() {
                 run_scenarios(Engine::Sqlite, Fault::$fault, Step::$step);
             }
 
             #[test]
-            #[ignore = "run by scripts/test worker"]
+            #[ignore = "needs a PostgreSQL server; scripts/test worker"]
             fn postgres() {
                 run_scenarios(Engine::Postgres, Fault::$fault, Step::$step);
             }
 
             #[test]
-            #[ignore = "run by scripts/test worker"]
+            #[ignore = "needs a MariaDB server; scripts/test worker"]
             fn mariadb() {
                 run_scenarios(Engine::MariaDb, Fault::$fault, Step::$step);
             }
@@ -112,25 +112,25 @@ mod arrives_late {
     use super::{Engine, Fault, Step, run_scenarios};
 
     #[test]
-    #[ignore = "run by scripts/test worker"]
+    #[ignore = "needs a PostgreSQL server; scripts/test worker"]
     fn permit_postgres() {
         run_scenarios(Engine::Postgres, Fault::HoldRequests, Step::Open);
     }
 
     #[test]
-    #[ignore = "run by scripts/test worker"]
+    #[ignore = "needs a MariaDB server; scripts/test worker"]
     fn permit_mariadb() {
         run_scenarios(Engine::MariaDb, Fault::HoldRequests, Step::Open);
     }
 
     #[test]
-    #[ignore = "run by scripts/test worker"]
+    #[ignore = "needs a PostgreSQL server; scripts/test worker"]
     fn final_postgres() {
         run_scenarios(Engine::Postgres, Fault::HoldRequests, Step::Off);
     }
 
     #[test]
-    #[ignore = "run by scripts/test worker"]
+    #[ignore = "needs a MariaDB server; scripts/test worker"]
     fn final_mariadb() {
         run_scenarios(Engine::MariaDb, Fault::HoldRequests, Step::Off);
     }
@@ -141,19 +141,19 @@ mod no_secret_in {
     use super::{Engine, block_on, secrets};
 
     #[test]
-    #[ignore = "run by scripts/test worker"]
+    #[ignore = "slow: waits for real timeouts; scripts/test worker"]
     fn sqlite() {
         block_on(secrets::nothing_holds_a_secret(Engine::Sqlite));
     }
 
     #[test]
-    #[ignore = "run by scripts/test worker"]
+    #[ignore = "needs a PostgreSQL server; scripts/test worker"]
     fn postgres() {
         block_on(secrets::nothing_holds_a_secret(Engine::Postgres));
     }
 
     #[test]
-    #[ignore = "run by scripts/test worker"]
+    #[ignore = "needs a MariaDB server; scripts/test worker"]
     fn mariadb() {
         block_on(secrets::nothing_holds_a_secret(Engine::MariaDb));
     }
@@ -170,7 +170,7 @@ mod stalled {
     macro_rules! stall {
         ($($name:ident: $stall:expr;)*) => {$(
             #[test]
-            #[ignore = "run by scripts/test worker"]
+            #[ignore = "slow, and may need a database server; scripts/test worker"]
             fn $name() {
                 block_on(scenario::retry_until_hit(stringify!($name), async || $stall.await));
             }

@@ -127,19 +127,19 @@ async fn take_over(engine: Engine) {
 }
 
 #[test]
-#[ignore = "run by scripts/test worker"]
+#[ignore = "slow: waits for real timeouts; scripts/test worker"]
 fn sqlite() {
     block_on(take_over(Engine::Sqlite));
 }
 
 #[test]
-#[ignore = "run by scripts/test worker"]
+#[ignore = "needs a PostgreSQL server; scripts/test worker"]
 fn postgres() {
     block_on(take_over(Engine::Postgres));
 }
 
 #[test]
-#[ignore = "run by scripts/test worker"]
+#[ignore = "needs a MariaDB server; scripts/test worker"]
 fn mariadb() {
     block_on(take_over(Engine::MariaDb));
 }

@@ -32,7 +32,7 @@ fn scenario_dir() -> PathBuf {
 /// Prints one result line per scenario. The transcripts and a `results` file go to the directory
 /// `APELORA_NIGHTS_OUT`.
 #[test]
-#[ignore = "run by scripts/test nights"]
+#[ignore = "slow: waits for real timeouts; scripts/test nights"]
 fn play_all() {
     let chosen = environment("APELORA_NIGHTS");
     let paths =
