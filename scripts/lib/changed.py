@@ -118,7 +118,7 @@ def select(paths: list[str], workspace: Workspace) -> dict[str, tuple[str, list[
 
 def main(base: str | None = None) -> None:
     selected = select(changed_files(base), Workspace())
-    print(f"Selected: {' '.join(selected) or 'no suite'}", file=sys.stderr)
+    print(f"Selected: {' '.join(selected) or 'no suite'}. Long suites and long tests do not run.", file=sys.stderr)
     for suite, (form, arguments) in selected.items():
         for argument in arguments or [""]:
             print(suite, form, argument, sep="\t")

@@ -80,7 +80,7 @@ choose_named() {
     path=$(cd "$CALLED_FROM" && realpath -e -- "$word" 2>/dev/null) ||
       die "no suite and no file $word. --quick $word would test a crate; suites are: $(all_suites | sort | xargs)"
     if [[ -z $name ]] || ! defines "$name" run_files; then
-      die "name a suite before $word that plays files, as in: scripts/test nights $word"
+      die "name a suite before $word that plays files, as in: scripts/test nights $word. pytest runs the files of tests/e2e"
     fi
     choose "$name" run_files "$path"
   done

@@ -101,9 +101,11 @@ need_pytest() { need_python venv tests/e2e/requirements.txt; }
 
 # need_root [COMMAND...]: skips the suite unless it may create namespaces, and run the command in them.
 need_root() {
-  unshare --net --mount --pid --fork "${@:-true}" >/dev/null 2>&1 && return
-  result skipped "suite $SUITE" "no right to make network namespaces or loop devices"
-  exit 0
+  if ! unshare --net --mount --pid --fork "${@:-true}" >/dev/null 2>&1; then
+    result skipped "suite $SUITE" "no right to make network namespaces or loop devices"
+    exit 0
+  fi
+  need_program ip iproute2
 }
 
 # need_package: the Debian package of the program that every suite tests, and what makes systems to install it on; sets
@@ -239,16 +241,21 @@ nextest() {
 
 # pytest ARGS...: pytest in the environment of PYTHON, counted. Only a suite's long form has the long tests.
 pytest() {
-  local status=0 report=$WORK/results/$SUITE.xml form=(-m "not long")
-  [[ $FORM != long ]] || form=(--long)
+  local status=0 report=$WORK/results/$SUITE.xml selection=(-m "not long")
+  [[ $FORM != long ]] || selection=(--long)
   rm -f "$report"
-  "$PYTHON" -m pytest --verbose -raP --durations 3 --junit-xml "$report" "${form[@]}" "$@" || status=$?
+  "$PYTHON" -m pytest --verbose -raP --durations 3 --junit-xml "$report" "${selection[@]}" "$@" || status=$?
   add_results "$report" "pytest ran no test"
   return "$status"
 }
 
-# named_scenarios: pytest's -k expression for the scenarios in APELORA_TEST_SCENARIOS, or for all.
-named_scenarios() { sed -E 's/[^ ]+/[&]/g; s/\] +\[/] or [/g; s/^ *$/test_/' <<<"${APELORA_TEST_SCENARIOS:-}"; }
+# pytest_scenarios FILE "NAME..." ARGS...: the file's tests test_scenario[NAME], or else all. An unknown name is an error.
+pytest_scenarios() {
+  local names name tests=()
+  read -ra names <<<"$2"
+  for name in "${names[@]}"; do tests+=("$1::test_scenario[$name]"); done
+  pytest "${tests[@]:-$1}" "${@:3}"
+}
 
 # add_results JUNIT-REPORT CAUSE: a report without tests is a failure, with this cause.
 add_results() {

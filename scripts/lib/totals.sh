@@ -58,7 +58,7 @@ every_ignored_test_ran() {
 may_skip() {
   case $1 in
     "--quick given" | "real hardware not given" | *" needs micromamba and conda-forge" | *" are not in ../shared/contracts") return 0 ;;
-    "no right to make network namespaces or loop devices") [[ $LEVEL != ci && ${CI:-} != true ]] ;;
+    "needs root" | "no right to make network namespaces or loop devices") [[ $LEVEL != ci && ${CI:-} != true ]] ;;
     *) return 1 ;;
   esac
 }

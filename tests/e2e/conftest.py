@@ -18,20 +18,31 @@ from databases import MariaDb, Postgres, Sqlite  # noqa: E402
 from harness import APELORA, ROOT  # noqa: E402
 
 ENGINES = {"sqlite": Sqlite, "postgres": Postgres, "mariadb": MariaDb}
+SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 def pytest_addoption(parser):
     parser.addoption("--long", action="store_true", help="run the long tests too, and the others in their long form")
 
 
+def interrupt(*_):
+    """Ends the run. Further signals, which pytest-xdist sends to a busy worker, must not stop the removal of a lab."""
+    for number in SIGNALS:
+        signal.signal(number, lambda *_: None)
+    raise KeyboardInterrupt
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtestloop(session):
-    # Labs must be removed after SIGTERM too.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    for number in SIGNALS:
+        signal.signal(number, interrupt)
     os.environ["PATH"] += ":/usr/sbin:/sbin"
+    # scripts/test has built already. With -n, the controller builds, and does not know the tests yet.
     is_built = "SUITE" in os.environ or "PYTEST_XDIST_WORKER" in os.environ
-    build = ["cargo", "build", "--workspace", "--locked", "--bins", "--examples"]
-    if not is_built and not session.config.option.collectonly and subprocess.call(build, cwd=ROOT) != 0:
+    option = session.config.option
+    if is_built or option.collectonly or not (session.items or option.numprocesses):
+        return
+    if subprocess.call(["cargo", "build", "--workspace", "--locked", "--bins", "--examples"], cwd=ROOT) != 0:
         pytest.exit("the binaries under test do not build")
 
 

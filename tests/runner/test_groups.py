@@ -18,8 +18,8 @@ def listed(key):
 
 
 def test_every_short_suite_is_in_a_group_and_no_long_one_is():
-    # The suite `rust` is selected by cargo's dependency graph.
-    assert {*listed("suites"), *CHECKS, "rust"} == changed.SUITES.keys()
+    # The suite `rust` is selected by cargo's dependency graph, and `real-bmc` can power off real hardware.
+    assert {*listed("suites"), *CHECKS, "rust", "real-bmc"} == changed.SUITES.keys()
 
 
 def test_every_suite_has_a_place_in_the_order():
@@ -38,7 +38,7 @@ def test_every_crate_has_a_group():
     assert [crate for crate in workspace.uses if not workspace.groups(crate)] == []
 
 
-def test_a_short_form_is_selected_by_the_files_that_it_names():
+def test_a_short_form_is_selected_by_the_files_that_it_names(capsys):
     missing, workspace = [], Workspace()
     for name, text in changed.SUITES.items():
         code = re.sub(r"(?m)^\s*#.*|^long\(\) \{\n[\s\S]*?^\}", "", text)
@@ -46,6 +46,8 @@ def test_a_short_form_is_selected_by_the_files_that_it_names():
             path = next((path for path in FILES if path.startswith(prefix) and not path.endswith(".md")), None)
             if path and name not in changed.select([path], workspace):
                 missing.append((name, path))
+    # Discards the printed reasons.
+    capsys.readouterr()
     assert missing == []
 
 

@@ -55,7 +55,7 @@ def lab(request, root, package):
     try:
         lab.start()
         yield [case for scenario in scenarios for _, case in cases_of(lab, scenario)]
-        if keep:
+        if keep and request.session.exitstatus != pytest.ExitCode.INTERRUPTED:
             console.serve(lab)
     finally:
         lab.end()

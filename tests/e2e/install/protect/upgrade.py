@@ -44,7 +44,8 @@ def upgrade(lab: Lab) -> Cases:
     printed: dict[str, str] = {}
 
     def the_earlier_package_protects_the_cluster() -> None:
-        [earlier] = (ROOT / ".work/deb-fe4947ef").glob("*.deb")
+        earlier = next((ROOT / ".work/deb-fe4947ef").glob("*.deb"), None)
+        assert earlier, "the earlier package is missing; run scripts/test --full --prepare protect"
         install(lab, lab.members, earlier)
         first.run(SETUP)
         for member in MEMBERS:
