@@ -47,3 +47,25 @@ pub enum Purpose {
     #[serde(other)]
     Other,
 }
+
+/// Why the replicated database has no primary component, as the host agent reports it to the Apelora server.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DatabaseOutage {
+    /// The database hosts that do not answer, such as `s3 (10.0.0.13)`.
+    pub missing: Vec<String>,
+    /// Full sentences with the cause, what happens next, and any precondition of `command`. They name the missing
+    /// hosts and contain no countdown.
+    pub cause: String,
+    /// The command that an operator runs, if any.
+    pub command: Option<String>,
+    /// Whether the agents are about to recover the database, so that no action is required yet.
+    pub is_automatic: bool,
+}
+
+impl DatabaseOutage {
+    /// The JSON file that holds it, relative to the installation's root. It exists only during an outage.
+    pub const FILE: &str = "var/lib/apelora-galera/outage.json";
+    /// The age of the file's mtime above which it is ignored.
+    pub const MAX_AGE: std::time::Duration = std::time::Duration::from_secs(30);
+}

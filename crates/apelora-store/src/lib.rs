@@ -19,6 +19,7 @@ mod backfill;
 mod config;
 mod copy;
 mod database_file;
+mod database_recovery;
 mod deadline;
 mod deletion;
 mod engine;
@@ -52,6 +53,7 @@ pub use backfill::{BackfillProgress, BackfillReport};
 pub use config::{DatabaseUrl, Engine, StoreConfig};
 pub use copy::{CopyError, CopyProgress, CopyReport};
 pub use database_file::{DatabaseFile, FileError, Tables};
+pub use database_recovery::DatabaseRecovery;
 pub use deadline::with_deadline;
 pub use error::{ChangeError, Conflict, ConnectError, DatabaseMessage, Outage, StoreError, Unstorable};
 pub use leader::{

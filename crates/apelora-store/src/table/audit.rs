@@ -47,6 +47,7 @@ pub const AUDIT_ACTIONS: &[&str] = &[
     "cluster.outage.ended",
     "cluster.watch.resumed",
     "configuration.changed",
+    "database.recovered",
     "database.restored",
     "maintenance.amended",
     "maintenance.asserted",

@@ -13,6 +13,7 @@ mod beside_ironic;
 mod commit;
 mod concurrency;
 mod copy;
+mod database_recovery;
 mod fleet;
 mod foreign_rows;
 mod ironic_releases;
