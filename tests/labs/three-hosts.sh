@@ -1,9 +1,9 @@
 #!/bin/bash
 # Three to nine "hosts" on one machine, each with its own network, processes, users and MariaDB, for tests. On each, the
 # package's programs and units run as on a real host. Needs root, and Debian 12's packages mariadb-server, mariadb-backup,
-# galera-4, socat, nftables and iproute2.
+# galera-4, socat, openssl, nftables and iproute2.
 #
-#   three-hosts.sh make N PROGRAM      creates hosts 1 to N that run this `apelora`, without any database
+#   three-hosts.sh make N PROGRAM      creates hosts 1 to N that run this `apelora`, with host agents and without any database
 #   three-hosts.sh remove              ends all processes and deletes everything
 #   three-hosts.sh off I...            power cut of these hosts at the same moment: silent first, then all processes are gone
 #   three-hosts.sh on I...             power back: the enabled services start
@@ -50,6 +50,24 @@ make() {
     files "$i"
     power_on "$i"
   done
+  introduce_agents
+  for i in $(hosts); do inside "$i" env PATH="/run/bin:$PATH" systemctl enable --now apelora-agent; done
+}
+
+# Gives the agents a shared configuration that has only the hosts, so that the tests can edit every other file.
+introduce_agents() {
+  local i pem key host items=''
+  for i in $(hosts); do
+    pem=$DIR/h$i/agent/identity.pem
+    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=agent -keyout - >"$pem" 2>/dev/null
+    key=$(openssl x509 -in "$pem" -outform DER | openssl dgst -sha256 -binary | od -An -tu1 -N16 | xargs | tr ' ' ,)
+    host='{"address":"'$NET.1$i:7385'","key":['$key'],"role":"worker","incus_url":null,"account":""}'
+    items+=",\"host/h$i\":\"${host//\"/\\\"}\""
+  done
+  for i in $(hosts); do
+    printf '{"name":"h%s","version":{"installation":"lab","number":1,"digest":"","digest_key":"","items":{%s},"changed":{}}}' \
+      "$i" "${items#,}" >"$DIR/h$i/agent/configuration.json"
+  done
 }
 
 # files I: the folders that a host does not share with this machine.
@@ -57,6 +75,8 @@ files() {
   local own=$DIR/h$1
   mkdir -p "$own"/{etc,run,mysql,apelora,galera,backup-notes,backups,tmp,log,enabled}
   chmod 1777 "$own/tmp"
+  # The services cannot announce themselves there, so the agent stores no report in the database.
+  mkdir -m 700 "$own/agent"
   cp -a /etc/. "$own/etc"
   rm -rf "$own/etc/apelora" "$own"/etc/mysql/apelora.pem "$own"/etc/mysql/mariadb.conf.d/90-apelora.cnf "$own"/etc/systemd/system/mariadb.service.d
   mkdir -p "$own/etc/apelora"
@@ -90,8 +110,9 @@ power_on() {
   ip netns exec "$TAG$1" unshare --mount --uts --ipc --pid --fork --mount-proc setsid bash -c '
     own=$1
     mount --bind "$(realpath "$2/apelora")" "$own/run/bin/apelora"
-    mkdir -p /var/lib/apelora /var/lib/apelora-galera /var/lib/apelora-backup /var/backups
+    mkdir -p /var/lib/apelora /var/lib/apelora-agent /var/lib/apelora-galera /var/lib/apelora-backup /var/backups
     mount --bind "$own/apelora" /var/lib/apelora
+    mount --bind "$own/agent" /var/lib/apelora-agent
     mount --bind "$own/galera" /var/lib/apelora-galera
     mount --bind "$own/backup-notes" /var/lib/apelora-backup
     mount --bind "$own/backups" /var/backups

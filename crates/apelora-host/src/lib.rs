@@ -9,6 +9,7 @@ pub mod account;
 pub mod command_error;
 pub mod config;
 pub mod file_update;
+pub mod galera;
 #[cfg(test)]
 mod generated_docs;
 pub mod local;

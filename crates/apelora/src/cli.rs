@@ -195,7 +195,7 @@ pub(crate) enum Command {
         /// Directory for the files. It is created if it is missing
         folder: PathBuf,
     },
-    /// Make a decision for the script `apelora-galera`.
+    /// Make a decision or take a step for the script `apelora-galera`.
     #[command(subcommand, hide = true)]
     Galera(GaleraCommand),
 }

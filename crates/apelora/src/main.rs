@@ -25,7 +25,7 @@ mod table;
 use std::process::ExitCode;
 
 use apelora_host::command_error::{self, CommandError};
-use apelora_host::{account, config, file_update, local, printable, sharing, signals, systemd};
+use apelora_host::{account, config, file_update, galera, local, printable, sharing, signals, systemd};
 
 /// A page of nodes is thousands of small strings, on which the C library's allocator spends a sixth of a request.
 #[global_allocator]

@@ -13,6 +13,7 @@ use crate::account::Account;
 use crate::command_error::CommandError;
 use crate::config::Installation;
 use crate::file_update::{SIZE_MAX, Staged, stage_file, stage_replacement};
+use crate::system;
 
 /// Who may read a file besides root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +47,21 @@ pub fn optional<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         other => other.map(Some),
+    }
+}
+
+/// Returns a path that does not exist yet, with the present time between `start` and `end`.
+pub fn dated(folder: &Path, start: &str, end: &str) -> PathBuf {
+    loop {
+        let now = system::now();
+        let ((year, month, day), (hour, minute, second)) = (now.to_calendar_date(), now.as_hms());
+        let month = u8::from(month);
+        let path =
+            folder.join(format!("{start}{year}{month:02}{day:02}T{hour:02}{minute:02}{second:02}Z{end}"));
+        if path.symlink_metadata().is_err() {
+            return path;
+        }
+        std::thread::sleep(std::time::Duration::from_millis(100));
     }
 }
 

@@ -89,6 +89,12 @@ pub fn renew(unit: &str) -> Result<(), CommandError> {
     systemctl(&[verb, "--no-block", unit])
 }
 
+/// Starts a command line of `apelora-galera`. It is looked for in `PATH` only if the package has not installed it.
+pub fn galera_command(words: &[&str]) -> Command {
+    let program = if std::path::Path::new(GALERA).exists() { GALERA } else { "apelora-galera" };
+    command(&[&[program], words].concat())
+}
+
 /// Runs `apelora-galera` outside the sandbox of the calling service.
 pub(crate) fn galera(arguments: &[&str]) -> Result<(), CommandError> {
     run(command(&["systemd-run", "--quiet", "--wait", "--pipe", "--collect", GALERA]).args(arguments), "")

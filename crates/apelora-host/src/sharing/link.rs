@@ -17,7 +17,7 @@ use crate::command_error::CommandError;
 use crate::local::files::Files;
 use crate::system::single_thread_runtime;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long an agent may take over a request that it answers alone.
 pub(crate) const SHORT: Duration = Duration::from_secs(8);
 /// How long it may take over one for which it asks other hosts.

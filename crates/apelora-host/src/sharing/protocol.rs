@@ -20,7 +20,7 @@ use crate::local::mariadb::Series;
 /// The agent's TCP port, unless `--address` names another.
 pub const PORT: u16 = 7385;
 /// The largest message of a host in bytes.
-pub(super) const MESSAGE_MAX: u32 = 64 << 20;
+pub(crate) const MESSAGE_MAX: u32 = 64 << 20;
 
 /// A request to an agent. Each variant's comment names the type of its answer.
 ///
@@ -49,6 +49,8 @@ pub enum Request {
     Change { base: u64, change: Change, is_trial: bool },
     /// [`Invited`].
     Invite { name: String, wish: Wish },
+    /// `Option<apelora_galera::Report>`, which is `None` on a host without a Galera node.
+    Galera,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -157,14 +159,14 @@ impl From<CommandError> for Refusal {
     }
 }
 
-pub(super) async fn send(stream: &mut BoxIo, message: &impl Serialize) -> io::Result<()> {
+pub(crate) async fn send(stream: &mut BoxIo, message: &impl Serialize) -> io::Result<()> {
     let json = serde_json::to_vec(message)?;
     let length = u32::try_from(json.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes()[..], &json].concat()).await?;
     stream.flush().await
 }
 
-pub(super) async fn receive<T: DeserializeOwned>(stream: &mut BoxIo, limit: u32) -> io::Result<T> {
+pub(crate) async fn receive<T: DeserializeOwned>(stream: &mut BoxIo, limit: u32) -> io::Result<T> {
     let length = stream.read_u32().await?;
     if length > limit {
         return Err(io::Error::other("the message is too long"));

@@ -1,10 +1,11 @@
 //! The command line through which the script `apelora-galera` asks for its decisions.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::Subcommand;
 
-/// The decisions. None of these commands changes anything.
+/// The first three commands only decide. The others are steps on this host's node, and need root.
 #[derive(Debug, Subcommand)]
 pub(crate) enum GaleraCommand {
     /// Print `keep-view` or `forget-view`, then `wait` or `alone POSITION`.
@@ -49,4 +50,41 @@ pub(crate) enum GaleraCommand {
         #[arg(last = true)]
         arguments: Vec<String>,
     },
+    /// Wait until MariaDB may start. Print `bootstrap` or `join`.
+    Gate {
+        /// `init` or `recover` has prepared a bootstrap
+        #[arg(long)]
+        manual: bool,
+    },
+    /// Record that a clean stop begins.
+    BeforeStop,
+    /// Finish a start once the node has joined a primary component.
+    Settle,
+    /// Fail if this host has consented to an automatic recovery.
+    CheckConsent,
+    /// Hand the stopped node over to a manual recovery.
+    Withdraw {
+        /// Override a consent
+        #[arg(long)]
+        force: bool,
+    },
+    /// Prepare the stopped node for a manual bootstrap.
+    PrepareBootstrap {
+        /// The position of this host's data
+        #[arg(long)]
+        position: String,
+        /// A host that is left out
+        #[arg(long)]
+        lost: Vec<IpAddr>,
+    },
+    /// Have the agents recover the database, and wait for the result.
+    Order {
+        /// A host that is confirmed to be powered off
+        #[arg(long)]
+        lost: Vec<IpAddr>,
+    },
+    /// Let this host rejoin a cluster that has been through a different recovery.
+    ForgetHistory,
+    /// Print why this host has no database, and what to run. Print nothing if that is unknown.
+    Explain,
 }

@@ -117,7 +117,7 @@ pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), CommandError> {
         Command::Version { output } => version::print(output.format),
         Command::Completion { shell } => completion::print(shell),
         Command::PackageFiles { folder } => package_files::write(&folder),
-        Command::Galera(command) => galera::run(command),
+        Command::Galera(command) => galera::run(command, &environment),
     }
 }
 

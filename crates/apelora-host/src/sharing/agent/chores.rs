@@ -92,7 +92,7 @@ impl Chores {
 }
 
 impl Agent {
-    fn is_in_setup(&self) -> bool {
+    pub(super) fn is_in_setup(&self) -> bool {
         File::open(self.files.installation.file("")).is_ok_and(|folder| folder.try_lock_shared().is_err())
     }
 
@@ -149,7 +149,11 @@ impl Agent {
                 .iter()
                 .map(|it| apelora_sharing::HostAddress { device: it.device, ip: it.ip, prefix: it.prefix })
                 .collect(),
-            problem: lock(&self.problem).clone().or(unfinished).or_else(|| lock(&self.chore_problem).clone()),
+            problem: lock(&self.problem)
+                .clone()
+                .or(unfinished)
+                .or_else(|| lock(&self.chore_problem).clone())
+                .or_else(|| self.galera_problem()),
         }
     }
 

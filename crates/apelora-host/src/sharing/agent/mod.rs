@@ -5,6 +5,7 @@ mod catch_up;
 mod chores;
 mod commit;
 mod database;
+mod recovery;
 mod requests;
 mod switch;
 mod tunnel;
@@ -104,6 +105,7 @@ pub fn run(files: Files, environment: EnvVars) -> Result<(), CommandError> {
         tracing::info!(target: LOG, address = %host.address, version = agent.joined().version.number, "the agent started");
         tokio::spawn(requests::serve(Arc::clone(&agent), listener));
         tokio::spawn(tunnel::serve(Arc::clone(&agent)));
+        tokio::spawn(recovery::run(Arc::clone(&agent)));
         let (follower, worker) = (Arc::clone(&agent), Arc::clone(&agent));
         tokio::spawn(async move {
             loop {

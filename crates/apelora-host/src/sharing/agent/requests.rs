@@ -90,6 +90,7 @@ impl Agent {
             }
             Request::Mariadb => json!(block_in_place(mariadb::installed_or_offered)),
             _ if !has_worker => return not_here("it runs no worker"),
+            Request::Galera => json!(block_in_place(|| self.galera_report())?),
             Request::Fetch => {
                 json!(view::for_role(&self.joined().version, host.role, &self.files.installation))
             }

@@ -9,11 +9,11 @@ use apelora_store::{DatabaseFile, Tables};
 use serde_json::json;
 
 use super::checksum;
-use super::place::{Job, Place, Unfinished, dated, folder_of, galera, not_ours, saying};
+use super::place::{Job, Place, Unfinished, folder_of, not_ours, saying};
 use crate::cli::DbBackupArgs;
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
-use crate::local::files::at;
+use crate::local::files::{at, dated};
 use crate::local::{programs, upkeep};
 use crate::output::{print, print_message};
 use crate::printable::printable;
@@ -38,8 +38,9 @@ pub(super) fn run(args: DbBackupArgs, environment: EnvVars) -> Result<(), Comman
                 .and_then(|(target, _turn)| copy(&source, file, &target).map(|()| target))
         }
         // The daily backups begin with `apelora-`, and only those are deleted in turn.
-        Place::Replicated => target(path, &usual, "manual-", ".sql.gz")
-            .and_then(|(target, _turn)| programs::run(galera(&["dump"]).arg(&target), "").map(|()| target)),
+        Place::Replicated => target(path, &usual, "manual-", ".sql.gz").and_then(|(target, _turn)| {
+            programs::run(programs::galera_command(&["dump"]).arg(&target), "").map(|()| target)
+        }),
     };
     let backup = written.map_err(saying("No backup was made, and earlier ones are unchanged"))?;
     if is_installed && let Err(error) = upkeep::note_backup(&job.installation) {

@@ -1,7 +1,6 @@
 //! Where the database lies, which decides how it is backed up and restored.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use apelora_store::{DatabaseUrl, Engine, Store, StoreConfig};
 
@@ -10,13 +9,10 @@ use crate::cli::DbArgs;
 use crate::command_error::CommandError;
 use crate::commands::server::close_store;
 use crate::config::{DatabaseOptions, EnvVars, Installation, Loaded};
-use crate::local::programs::{self, GALERA};
+use crate::galera::SOCKET;
 use crate::local::snapshot::GALERA_CONFIG;
 use crate::output::Format;
 use crate::{logging, system};
-
-/// The socket of the replicated database.
-const SOCKET: &str = "/run/mysqld/mysqld.sock";
 
 /// A database that Apelora runs itself.
 pub(super) enum Place {
@@ -74,30 +70,9 @@ pub(super) fn not_ours(url: &DatabaseUrl, why: &str) -> CommandError {
     ))
 }
 
-/// Starts a command line of `apelora-galera`. It is looked for in `PATH` only if the package has not installed it.
-pub(super) fn galera(words: &[&str]) -> Command {
-    let program = if Path::new(GALERA).exists() { GALERA } else { "apelora-galera" };
-    programs::command(&[&[program], words].concat())
-}
-
 /// The URL under which root reaches one of the databases in the replicated MariaDB.
 pub(super) fn replicated_url(name: &str) -> Result<DatabaseUrl, CommandError> {
     Ok(DatabaseUrl::parse(&format!("mysql://root@localhost/{name}?socket={SOCKET}"))?)
-}
-
-/// Returns a path that does not exist yet, with the present time between `start` and `end`.
-pub(super) fn dated(folder: &Path, start: &str, end: &str) -> PathBuf {
-    loop {
-        let now = system::now();
-        let ((year, month, day), (hour, minute, second)) = (now.to_calendar_date(), now.as_hms());
-        let month = u8::from(month);
-        let path =
-            folder.join(format!("{start}{year}{month:02}{day:02}T{hour:02}{minute:02}{second:02}Z{end}"));
-        if path.symlink_metadata().is_err() {
-            return path;
-        }
-        std::thread::sleep(std::time::Duration::from_millis(100));
-    }
 }
 
 /// Returns `path` with `suffix` after its whole name.

@@ -9,15 +9,15 @@ use apelora_fencing::Limits;
 use apelora_store::{AuditQuery, DatabaseUrl, Direction, Outline, Store, StoreConfig};
 use serde_json::{Value, json};
 
-use super::place::{Job, Place, dated, galera, replicated_url, saying, with_store};
+use super::place::{Job, Place, replicated_url, saying, with_store};
 use super::taken_back::{TakenBack, about_targets};
 use super::{BACKFILL_BATCH, restore_file};
 use crate::cli::DbRestoreArgs;
 use crate::command_error::CommandError;
 use crate::commands::server;
 use crate::config::{DatabaseOptions, EnvVars};
-use crate::local::files::at;
-use crate::local::programs;
+use crate::local::files::{at, dated};
+use crate::local::programs::{self, galera_command};
 use crate::output::{Format, print};
 use crate::printable::printable;
 use crate::system;
@@ -94,7 +94,7 @@ pub(super) fn run(args: DbRestoreArgs, environment: EnvVars) -> Result<(), Comma
 
 fn restore_replicated(job: &Job, backup: &Path) -> Result<(Recorded, Option<PathBuf>), CommandError> {
     let id = apelora_sharing::hex(&system::random::<4>()?);
-    let step = |verb, file: &Path| programs::output(galera(&[verb, &id]).arg(file), "");
+    let step = |verb, file: &Path| programs::output(galera_command(&[verb, &id]).arg(file), "");
     let url = replicated_url(&format!("apelora_loaded_{id}"))?;
     let ready = step("load", backup).and_then(|_| prepare(job, url, backup)).map_err(saying(UNCHANGED));
     let ready = ready.map(|recorded| Recorded { replaced: replicated_outline().ok(), ..recorded });
@@ -102,7 +102,7 @@ fn restore_replicated(job: &Job, backup: &Path) -> Result<(Recorded, Option<Path
     let result =
         ready.and_then(|recorded| Ok((recorded, step("swap", &dump)?.lines().next().map(PathBuf::from))));
     // A failure leaves only a database that nothing uses.
-    let _ = programs::run(&mut galera(&["unload", &id]), "");
+    let _ = programs::run(&mut galera_command(&["unload", &id]), "");
     result
 }
 

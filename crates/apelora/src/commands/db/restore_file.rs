@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use apelora_store::{DatabaseFile, DatabaseUrl, FileError, Outline, Tables};
 
 use super::checksum;
-use super::place::{Job, Unfinished, dated, folder_of, not_ours, saying, with_suffix};
+use super::place::{Job, Unfinished, folder_of, not_ours, saying, with_suffix};
 use super::restore::{Recorded, UNCHANGED, prepare};
 use crate::command_error::CommandError;
-use crate::local::files::{at, optional};
+use crate::local::files::{at, dated, optional};
 
 /// Restores `backup` as `database`. Also returns where the old database is kept, if there was one.
 pub(super) fn run(

@@ -1,8 +1,7 @@
-//! `apelora galera`: the decisions of the script `apelora-galera`, which gathers the facts and acts on the answer.
+//! `apelora galera`: the decisions and the risky steps of the script `apelora-galera`.
 //!
-//! Three decisions can split the database or lose data: who starts alone, when MariaDB is killed, and whose
-//! data wins. They are therefore pure functions with table tests. Without an answer, the script kills nothing
-//! and starts no host alone.
+//! The decisions are pure functions in the crate `apelora-galera`. Without an answer, the script kills nothing, and
+//! MariaDB does not start.
 //!
 //! * `set-hosts` changes only the list that a host uses at its next start: Galera's majority counts the
 //!   connected hosts. A `join` backs up and replaces the database that `leave` left, and no other.
@@ -11,19 +10,20 @@
 //! * The watchdog exists because, in Galera 26.4.23, a host that has just joined can send an incomplete state
 //!   transfer. The receiver then leaves the cluster, but MariaDB keeps running.
 
-mod recover;
-mod start;
-mod watchdog;
-
 use std::io;
-use std::path::Path;
+
+use apelora_galera::{Position, recover, start, watchdog};
 
 use crate::cli::GaleraCommand;
 use crate::command_error::CommandError;
-use crate::local::files::{at, optional};
-use crate::output::print_raw;
+use crate::config::{EnvVars, Installation};
+use crate::galera::gate::{self, Start};
+use crate::galera::{Galera, joined, manual, read_or_empty as read};
+use crate::output::{print_line, print_message, print_raw};
+use crate::printable::printable;
 
-pub(super) fn run(command: GaleraCommand) -> Result<(), CommandError> {
+pub(super) fn run(command: GaleraCommand, environment: &EnvVars) -> Result<(), CommandError> {
+    let galera = || Galera::required(&Installation::new(environment));
     let answer = match command {
         GaleraCommand::Start { data, started_alone, hosts } => start::decide(&start::Facts {
             grastate: &read(&data.join("grastate.dat"))?,
@@ -44,12 +44,35 @@ pub(super) fn run(command: GaleraCommand) -> Result<(), CommandError> {
             });
             answer.unwrap_or_else(|reason| format!("refuse {reason}"))
         }
+        GaleraCommand::Gate { manual } => match gate::run(&galera()?, manual, &print_message)? {
+            Start::Bootstrap => "bootstrap".to_owned(),
+            Start::Join => "join".to_owned(),
+        },
+        GaleraCommand::BeforeStop => return joined::before_stop(&galera()?),
+        GaleraCommand::Settle => return joined::settle(&galera()?),
+        GaleraCommand::CheckConsent => return manual::check_consent(&galera()?),
+        GaleraCommand::Withdraw { force } => return manual::withdraw(&galera()?, force),
+        GaleraCommand::PrepareBootstrap { position, lost } => {
+            let position = Position::parse(&position)
+                .ok_or_else(|| CommandError::usage(format_args!("'{position}' is no position")))?;
+            return manual::prepare_bootstrap(&galera()?, position, lost.into_iter().collect());
+        }
+        GaleraCommand::Order { lost } => {
+            let host = manual::order(&galera()?, lost.into_iter().collect(), &print_message)?;
+            format!(
+                "The database works on {}. The other remaining hosts join it by themselves.",
+                printable(&host)
+            )
+        }
+        GaleraCommand::ForgetHistory => return manual::forget_history(&galera()?),
+        GaleraCommand::Explain => return explain(&galera()?),
     };
     print_raw(&format!("{answer}\n"))
 }
 
-/// Reads a file of Galera or of the script. A missing one is empty.
-fn read(path: &Path) -> Result<String, CommandError> {
-    let bytes = optional(std::fs::read(path)).map_err(at(path))?;
-    Ok(String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned())
+fn explain(galera: &Galera) -> Result<(), CommandError> {
+    let Some(diagnosis) = manual::explain(galera)? else { return Ok(()) };
+    print_line(&printable(&diagnosis.cause))?;
+    let command = diagnosis.command.filter(|command| command != apelora_galera::STATUS_COMMAND);
+    command.map_or(Ok(()), |command| print_line(&format!("  {command}")))
 }

@@ -13,11 +13,14 @@ const DISCONNECTED_SECS: u64 = 10;
 /// For how many seconds it may make no progress, or give no answer.
 const NO_PROGRESS_SECS: u64 = 60;
 
+/// The state of MariaDB in one poll.
 #[derive(Debug)]
-pub(super) enum State {
+pub enum State {
     /// It works, repairs itself, or needs a person.
     LeftAlone,
+    /// It does not answer.
     Silent,
+    /// It has left the cluster.
     Disconnected,
     /// It catches up. Any progress changes the text.
     Joining(String),
@@ -25,21 +28,26 @@ pub(super) enum State {
 
 /// What the watchdog keeps from one poll to the next.
 #[derive(Debug, Default)]
-pub(super) struct Memory {
+pub struct Memory {
     unchanged_secs: u64,
     state: String,
 }
 
+/// What the watchdog does after a poll.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Action {
+pub enum Action {
+    /// Nothing.
     Wait,
+    /// Log that MariaDB does not answer.
     Warn,
+    /// Kill MariaDB, because it has left the cluster.
     KillDisconnected,
+    /// Kill MariaDB, because its state transfer has stalled.
     KillStalled,
 }
 
 /// Interprets MariaDB's rows of name and value. `status` is empty if it did not answer.
-pub(super) fn state(status: &str, grastate: &str) -> State {
+pub fn state(status: &str, grastate: &str) -> State {
     if status.trim().is_empty() {
         return State::Silent;
     }
@@ -64,7 +72,7 @@ pub(super) fn state(status: &str, grastate: &str) -> State {
 }
 
 /// Decides about one poll. The next one follows in `interval` seconds.
-pub(super) fn decide(memory: &Memory, state: State, interval: u64) -> (Action, Memory) {
+pub fn decide(memory: &Memory, state: State, interval: u64) -> (Action, Memory) {
     let (text, limit, due) = match state {
         State::LeftAlone => ("left-alone".to_owned(), 0, Action::Wait),
         State::Silent => ("silent".to_owned(), NO_PROGRESS_SECS, Action::Warn),
@@ -83,7 +91,7 @@ pub(super) fn decide(memory: &Memory, state: State, interval: u64) -> (Action, M
 
 impl Memory {
     /// Reads what `Display` has written. Anything else starts the count again.
-    pub(super) fn parse(text: &str) -> Self {
+    pub fn parse(text: &str) -> Self {
         let parsed = text.split_once(' ').and_then(|(secs, state)| Some((secs.parse().ok()?, state)));
         parsed.map_or_else(Self::default, |(unchanged_secs, state)| Self {
             unchanged_secs,

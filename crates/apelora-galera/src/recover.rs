@@ -6,37 +6,35 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The position of a host that has never been in a cluster.
-const NO_DATA: Position<'static> = Position { cluster: "00000000-0000-0000-0000-000000000000", change: -1 };
+use crate::Position;
 
-/// The id of a cluster, and the number of the last change that a host has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Position<'a> {
-    cluster: &'a str,
-    change: i64,
-}
+/// The position of a host that has never been in a cluster.
+const NO_DATA: &str = "00000000-0000-0000-0000-000000000000:-1";
 
 /// The checked arguments of `recover`: each other host has a position, or is declared lost.
-pub(super) struct Known<'a> {
+pub struct Known<'a> {
     hosts: &'a [String],
     own: &'a str,
     /// `None` for a lost host.
-    positions: BTreeMap<&'a str, Option<Position<'a>>>,
+    positions: BTreeMap<&'a str, Option<Position>>,
     is_any_lost: bool,
 }
 
+/// The host that has the newest data.
 #[derive(Debug)]
-pub(super) enum Winner<'a> {
+pub enum Winner<'a> {
     /// A lost host may have acknowledged changes that nobody else has. With a new id of the cluster, it can never mix
     /// its data with ours: if it returns, it gets a complete copy.
     ThisHost {
+        /// Whether any host is declared lost.
         needs_new_id: bool,
     },
+    /// The address of another host.
     Other(&'a str),
 }
 
 /// Checks the arguments of `apelora-galera recover`. `running` are the other hosts whose database answers.
-pub(super) fn check<'a>(
+pub fn check<'a>(
     hosts: &'a [String],
     own: &'a str,
     running: &[String],
@@ -82,26 +80,27 @@ pub(super) fn check<'a>(
 
 impl<'a> Known<'a> {
     /// Compares the others' positions with `ours`, which was read from this host's stopped database.
-    pub(super) fn decide(&self, ours: &str) -> Result<Winner<'a>, String> {
+    pub fn decide(&self, ours: &str) -> Result<Winner<'a>, String> {
         let own = self.own;
         let ours = Position::parse(ours).ok_or_else(|| format!("'{ours}' is no position"))?;
-        let given = |address: &str| self.positions.get(address).copied().flatten();
-        if let Some(given) = given(own).filter(|given| *given != ours) {
+        let given = |address: &str| self.positions.get(address).and_then(Option::as_ref);
+        let has_data = |position: &Position| position.to_string() != NO_DATA;
+        if let Some(given) = given(own).filter(|given| **given != ours) {
             return Err(format!("the position of this host is {own}={ours}, not {given}"));
         }
-        let (mut best, mut newest) = (own, ours);
+        let (mut best, mut newest) = (own, &ours);
         for address in self.hosts {
-            let Some(position) = given(address).filter(|position| *position != NO_DATA) else { continue };
-            if newest != NO_DATA && position.cluster != newest.cluster {
+            let Some(position) = given(address).filter(|position| has_data(position)) else { continue };
+            if has_data(newest) && position.cluster != newest.cluster {
                 return Err(format!(
                     "{address} and {best} have data of different clusters; restore a backup, or decide which one is lost"
                 ));
             }
-            if newest == NO_DATA || position.change > newest.change {
+            if !has_data(newest) || position.seqno > newest.seqno {
                 (best, newest) = (address, position);
             }
         }
-        if newest == NO_DATA {
+        if !has_data(newest) {
             return Err("no host has data; restore a backup".to_owned());
         }
         Ok(if best == own {
@@ -109,21 +108,6 @@ impl<'a> Known<'a> {
         } else {
             Winner::Other(best)
         })
-    }
-}
-
-impl<'a> Position<'a> {
-    fn parse(text: &'a str) -> Option<Self> {
-        let (cluster, change) = text.split_once(':')?;
-        let is_id = cluster.len() == 36 && cluster.chars().all(|c| matches!(c, '0'..='9' | 'a'..='f' | '-'));
-        let change = change.parse().ok().filter(|_| is_id && !change.starts_with('+'))?;
-        Some(Self { cluster, change })
-    }
-}
-
-impl fmt::Display for Position<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.cluster, self.change)
     }
 }
 
@@ -144,7 +128,7 @@ mod tests {
     /// The answer on host `a`. `X` and `Y` stand for the ids of two clusters, `Z` for no data.
     fn answer(hosts: &str, running: &str, ours: &str, arguments: &str) -> String {
         let (x, y) = ("1".repeat(36), "2".repeat(36));
-        let expand = |text: &str| text.replace('X', &x).replace('Y', &y).replace('Z', &NO_DATA.to_string());
+        let expand = |text: &str| text.replace('X', &x).replace('Y', &y).replace('Z', NO_DATA);
         let words = |text: &str| expand(text).split_whitespace().map(String::from).collect::<Vec<_>>();
         let (hosts, arguments) = (words(hosts), words(arguments));
         let winner =

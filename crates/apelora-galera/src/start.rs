@@ -10,26 +10,28 @@
 use std::fmt;
 
 /// What a host knows before its database starts.
-pub(super) struct Facts<'a> {
+pub struct Facts<'a> {
     /// Galera's file with the position of the data, and the mark.
-    pub(super) grastate: &'a str,
+    pub grastate: &'a str,
     /// Galera's file with the last members, which form the cluster again once they all see each other.
-    pub(super) gvwstate: &'a str,
+    pub gvwstate: &'a str,
     /// The position from which this host last started alone.
-    pub(super) started_alone: &'a str,
+    pub started_alone: &'a str,
     /// The number of hosts in the list, with this one.
-    pub(super) hosts: usize,
+    pub hosts: usize,
 }
 
+/// How the database starts.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Start {
+pub struct Start {
     /// `gvwstate.dat` must go, because Galera would start alone from it.
-    forget_view: bool,
+    pub forget_view: bool,
     /// The position from which this host starts without the others.
-    alone_from: Option<String>,
+    pub alone_from: Option<String>,
 }
 
-pub(super) fn decide(facts: &Facts<'_>) -> Start {
+/// Decides from Galera's files whether this host starts without the others.
+pub fn decide(facts: &Facts<'_>) -> Start {
     let members = facts.gvwstate.lines().filter(|line| line.starts_with("member:")).count();
     let alone_from = if facts.hosts == 1 && members <= 1 {
         marked_position(facts.grastate)
@@ -40,7 +42,7 @@ pub(super) fn decide(facts: &Facts<'_>) -> Start {
 }
 
 /// The position of this host's data if it was the last host to leave the cluster, and left it cleanly.
-pub(super) fn bootstrap_position(grastate: &str) -> Option<String> {
+pub(crate) fn bootstrap_position(grastate: &str) -> Option<String> {
     marked_position(grastate).filter(|position| !position.ends_with(":-1"))
 }
 

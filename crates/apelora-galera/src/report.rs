@@ -1,0 +1,153 @@
+//! What the hosts report to each other. Hosts of different versions exchange these types, so only add fields.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Attempt, Position, Record, View};
+
+/// The state of a host's MariaDB.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Node {
+    /// It is in a primary component, and has that component's data.
+    Serving(Position),
+    /// Its unit is running or starting, but it is not serving.
+    Down,
+    /// Its unit is stopped. Only an operator does that.
+    Stopped,
+    /// It must not be disturbed, or its state is unknown. The text says why, as a clause.
+    Busy(String),
+}
+
+impl Node {
+    /// Interprets MariaDB's `wsrep_` status and the variable `wsrep_cluster_address`, as rows of name and value.
+    pub fn of_status(rows: &str) -> Self {
+        let value = |name| {
+            let mut pairs = rows.lines().filter_map(|row| row.split_once('\t'));
+            pairs.find(|(known, _)| *known == name).map_or("", |(_, value)| value.trim())
+        };
+        let state = value("wsrep_local_state_comment");
+        let has_data = ["Synced", "Donor/Desynced", "Joined"].contains(&state);
+        let position = format!("{}:{}", value("wsrep_cluster_state_uuid"), value("wsrep_last_committed"));
+        if value("wsrep_cluster_status") == "Primary" && has_data {
+            Position::parse(&position)
+                .map_or_else(|| Self::Busy("its position is unknown".to_owned()), Self::Serving)
+        } else if state.is_empty() || value("wsrep_cluster_address").is_empty() {
+            Self::Busy("MariaDB is running without replication".to_owned())
+        } else if state == "Inconsistent" {
+            Self::Busy("Galera has found the data to be inconsistent".to_owned())
+        } else {
+            Self::Down
+        }
+    }
+
+    /// Interprets the unit's `ActiveState`, if MariaDB does not answer. It opens its socket only in a primary component.
+    pub fn of_unit(active_state: &str) -> Self {
+        match active_state {
+            "activating" | "deactivating" => Self::Down,
+            "inactive" | "failed" => Self::Stopped,
+            _ => Self::Busy("MariaDB does not answer root's queries".to_owned()),
+        }
+    }
+}
+
+/// An operator's confirmation that some hosts are powered off. It lasts while the operator's command runs.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Order {
+    /// The hosts to recover without.
+    pub lost: BTreeSet<IpAddr>,
+}
+
+/// One host's state.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Report {
+    /// The database's hosts, according to this host.
+    pub hosts: BTreeSet<IpAddr>,
+    /// The state of MariaDB.
+    pub node: Node,
+    /// The valid saved view. It can change until MariaDB is held.
+    pub view: Option<View>,
+    /// The first two numbers of MariaDB's version.
+    pub series: Option<(u32, u32)>,
+    /// Whether the settings allow an automatic recovery without a missing host.
+    pub allows_missing_host: bool,
+    /// The order of a command that is running on this host.
+    pub order: Option<Order>,
+    /// The durable state.
+    pub record: Record,
+}
+
+/// The result of polling a host.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Answer {
+    /// Its agent has answered.
+    Report(Box<Report>),
+    /// The host is running, but its agent is not, or does not answer.
+    NoAgent,
+    /// Its agent does not understand the request.
+    OldAgent,
+    /// The host is unreachable.
+    Silent,
+}
+
+impl Answer {
+    /// The report, if there is one.
+    pub fn report(&self) -> Option<&Report> {
+        match self {
+            Self::Report(report) => Some(report),
+            Self::NoAgent | Self::OldAgent | Self::Silent => None,
+        }
+    }
+}
+
+/// The result of one poll of all the database's hosts.
+#[derive(Clone, Debug)]
+pub struct Survey {
+    /// This host's address.
+    pub address: IpAddr,
+    /// This host's report.
+    pub own: Report,
+    /// The answer of every other host in [`Report::hosts`].
+    pub peers: BTreeMap<IpAddr, Answer>,
+}
+
+impl Survey {
+    /// The reports of all hosts that have answered, including this one, in the order of their addresses.
+    pub fn reports(&self) -> impl Iterator<Item = (IpAddr, &Report)> {
+        self.own.hosts.iter().filter_map(|&host| Some((host, self.report(host)?)))
+    }
+
+    /// The report of one host.
+    pub fn report(&self, host: IpAddr) -> Option<&Report> {
+        if host == self.address { Some(&self.own) } else { self.peers.get(&host)?.report() }
+    }
+
+    /// The hosts that are unreachable.
+    pub fn silent(&self) -> BTreeSet<IpAddr> {
+        self.peers.iter().filter(|(_, answer)| **answer == Answer::Silent).map(|(host, _)| *host).collect()
+    }
+
+    /// A host that is in a primary component.
+    pub fn serving(&self) -> Option<IpAddr> {
+        self.reports().find(|(_, report)| matches!(report.node, Node::Serving(_))).map(|(host, _)| host)
+    }
+
+    /// The operator's order. If there are several, all hosts that see them choose the same one.
+    pub fn order(&self) -> Option<&Order> {
+        self.reports().find_map(|(_, report)| report.order.as_ref())
+    }
+
+    /// The attempts that their proposers have not ended.
+    pub fn open_attempts(&self) -> impl Iterator<Item = &Attempt> {
+        self.reports().filter_map(|(host, report)| report.record.own_attempt(host))
+    }
+
+    /// Updates the set of hosts that are known to have a start gate.
+    pub fn update_gated_peers(&self, gated: &mut BTreeSet<IpAddr>) {
+        gated.retain(|host| self.peers.get(host).is_some_and(|answer| *answer != Answer::OldAgent));
+        gated
+            .extend(self.peers.iter().filter(|(_, answer)| answer.report().is_some()).map(|(host, _)| *host));
+    }
+}

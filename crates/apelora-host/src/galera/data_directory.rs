@@ -1,0 +1,118 @@
+//! Reads and changes Galera's files in MariaDB's data directory.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use apelora_galera::{Data, Discard, Position, View};
+
+use super::{private_server, read_or_empty};
+use crate::command_error::CommandError;
+use crate::file_update::update_file;
+use crate::local::files::{at, optional};
+use crate::local::programs::{self, answer, command};
+
+const GRASTATE: &str = "grastate.dat";
+const GVWSTATE: &str = "gvwstate.dat";
+const FLAG: &str = "safe_to_bootstrap:";
+/// Marks the data that `apelora-galera leave` has left. `join` backs them up itself.
+const LEFT: &str = "apelora-left";
+
+/// MariaDB's directories. They differ between distributions.
+pub(super) struct DataDirectory {
+    path: PathBuf,
+    /// The directory of MariaDB's socket, to which its user may write.
+    pub(super) runtime: PathBuf,
+}
+
+impl DataDirectory {
+    /// Queries MariaDB's settings. The server need not be running.
+    pub(super) fn find() -> Result<Self, CommandError> {
+        let help = answer(&mut command(&["mariadbd", "--verbose", "--help"]));
+        let setting = |name: &str| {
+            let mut values = help.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+            values
+                .next_back()
+                .map(|value| PathBuf::from(value.trim()))
+                .filter(|path| path.is_absolute())
+                .ok_or_else(|| {
+                    CommandError::escaped(format_args!(
+                        "`mariadbd --verbose --help` does not name its {name}"
+                    ))
+                })
+        };
+        let socket = setting("socket")?;
+        Ok(Self { path: setting("datadir")?, runtime: socket.parent().unwrap_or(&socket).to_owned() })
+    }
+
+    pub(super) fn grastate(&self) -> Result<String, CommandError> {
+        read_or_empty(&self.path.join(GRASTATE))
+    }
+
+    pub(super) fn gvwstate(&self) -> Result<String, CommandError> {
+        read_or_empty(&self.path.join(GVWSTATE))
+    }
+
+    pub(super) fn view(&self) -> Result<Option<View>, CommandError> {
+        Ok(View::parse(&self.gvwstate()?))
+    }
+
+    /// Reads the position of the stopped node. Returns `None` if it has no replicated data.
+    pub(super) fn measure(&self) -> Result<Option<Data>, CommandError> {
+        private_server::end_leftover(self)?;
+        if !self.path.join("apelora").is_dir() || self.path.join(LEFT).exists() {
+            return Ok(None);
+        }
+        let saved = Position::of_grastate(&self.grastate()?);
+        if let Some(position) = saved.clone().filter(Position::is_defined) {
+            return Ok(Some(Data { position, is_intact: true }));
+        }
+        // After a crash, only InnoDB knows the position.
+        let recovered = programs::output(&mut command(&["galera_recovery"]), "")?;
+        let position = recovered
+            .lines()
+            .find_map(|line| Position::parse(line.strip_prefix("--wsrep_start_position=")?.trim()))
+            .ok_or_else(|| CommandError::escaped("`galera_recovery` has printed no position"))?;
+        let is_intact = saved.is_some_and(|saved| saved.cluster == position.cluster);
+        Ok(position.is_defined().then_some(Data { position, is_intact }))
+    }
+
+    /// Durably deletes what would let the node form a primary component by itself.
+    pub(super) fn discard(&self, discard: Discard) -> Result<(), CommandError> {
+        if discard.view {
+            self.remove(GVWSTATE)?;
+        }
+        if discard.flag {
+            self.set_bootstrap_flag(false)?;
+        }
+        Ok(())
+    }
+
+    /// Lets Galera accept `--wsrep-new-cluster`.
+    pub(super) fn allow_bootstrap(&self) -> Result<(), CommandError> {
+        self.remove(GVWSTATE)?;
+        self.set_bootstrap_flag(true)
+    }
+
+    /// Makes the next bootstrap choose a new cluster id.
+    pub(super) fn forget_cluster_id(&self) -> Result<(), CommandError> {
+        [GVWSTATE, GRASTATE].into_iter().try_for_each(|name| self.remove(name))
+    }
+
+    fn set_bootstrap_flag(&self, value: bool) -> Result<(), CommandError> {
+        let (wanted, grastate) = (format!("{FLAG} {}", u8::from(value)), self.grastate()?);
+        if !grastate.lines().any(|line| line.starts_with(FLAG) && line.trim_end() != wanted) {
+            return Ok(());
+        }
+        let replace = |line: &str| format!("{}\n", if line.starts_with(FLAG) { &wanted } else { line });
+        update_file(&self.path.join(GRASTATE), |text| Ok(text.lines().map(replace).collect()))
+    }
+
+    fn remove(&self, name: &str) -> Result<(), CommandError> {
+        let path = self.path.join(name);
+        optional(fs::remove_file(&path)).and_then(|_| sync(&self.path)).map_err(at(&path))
+    }
+}
+
+fn sync(directory: &Path) -> std::io::Result<()> {
+    File::open(directory)?.sync_all()
+}

@@ -1,0 +1,198 @@
+//! The start gate, which systemd runs before each start of MariaDB. If it fails, MariaDB does not start.
+
+use std::fs;
+use std::thread::sleep;
+use std::time::{Duration, Instant, SystemTime};
+
+use apelora_galera::{Admission, Backup, Discard, Hold, Position, Record, admit, start};
+
+use super::data_directory::DataDirectory;
+use super::peers::Peers;
+use super::private_server::PrivateServer;
+use super::{Galera, bootstrap, outage_path, read_or_empty};
+use crate::command_error::CommandError;
+use crate::file_update::write_file;
+use crate::local::files::{at, dated};
+use crate::local::programs::{self, galera_command};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The pause between two polls while no peer is reachable.
+const PEER_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a hold outlasts the agent. Starting is always safe, but ends this host's part in a recovery.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(300);
+/// The pause after a failure. systemd retries at once, and each attempt may start a MariaDB.
+const FAILURE_PAUSE: Duration = Duration::from_secs(10);
+/// The file with the position from which this host last started alone.
+const STARTED_ALONE: &str = "started-alone";
+
+/// How MariaDB starts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Start {
+    /// As a new primary component.
+    Bootstrap,
+    /// As a node that waits for others.
+    Join,
+}
+
+struct Gate<'a> {
+    galera: &'a Galera,
+    data: DataDirectory,
+    /// Writes a line to MariaDB's journal.
+    log: &'a dyn Fn(&str),
+}
+
+/// Waits until MariaDB may start. `is_manual` says that an operator's command has prepared a bootstrap.
+pub fn run(galera: &Galera, is_manual: bool, log: &dyn Fn(&str)) -> Result<Start, CommandError> {
+    if is_manual {
+        galera.update(Record::bootstrap)?;
+        return Ok(Start::Bootstrap);
+    }
+    let result = DataDirectory::find().and_then(|data| Gate { galera, data, log }.pass());
+    if let Err(error) = &result {
+        let problem = error.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
+        // The record itself may be the problem.
+        drop(galera.update(|record| record.problem = Some(problem)));
+        sleep(FAILURE_PAUSE);
+    }
+    result
+}
+
+impl Gate<'_> {
+    fn pass(&self) -> Result<Start, CommandError> {
+        loop {
+            let is_held = self.galera.update(|record| {
+                record.enter_gate(self.galera.address);
+                record.hold.is_some()
+            })?;
+            if let Some(start) = if is_held { self.hold()? } else { self.admit()? } {
+                return Ok(start);
+            }
+        }
+    }
+
+    /// Measures the data and waits for the agent. Returns `None` if the hold has ended without a bootstrap.
+    fn hold(&self) -> Result<Option<Start>, CommandError> {
+        let data = self.data.measure().unwrap_or_else(|error| {
+            (self.log)(&format!("The position is unknown: {error}"));
+            None
+        });
+        let position = data.as_ref().map_or("unknown".to_owned(), |data| data.position.to_string());
+        (self.log)(&format!("The Apelora agent holds MariaDB for a recovery. Its position is {position}."));
+        let view = self.data.view()?;
+        self.galera.update(|record| record.measure(data.clone(), view))?;
+        let (mut sign, mut seen_at) = (self.sign_of_agent(), Instant::now());
+        loop {
+            let record = self.galera.record()?;
+            match (&record.hold, record.own_attempt(self.galera.address)) {
+                (Some(Hold::Measured(_)), _) => {}
+                (Some(Hold::Bootstrapping), Some(attempt)) => {
+                    (self.log)(&format!("All participants have consented. Bootstrapping from {position}."));
+                    bootstrap::prepare(self.galera, &self.data, attempt, data.as_ref())?;
+                    return self.galera.update(|now| {
+                        (now.hold == record.hold && now.consent == record.consent).then(|| {
+                            now.bootstrap();
+                            Start::Bootstrap
+                        })
+                    });
+                }
+                _ => return Ok(None),
+            }
+            if self.sign_of_agent() != sign {
+                (sign, seen_at) = (self.sign_of_agent(), Instant::now());
+            } else if seen_at.elapsed() > AGENT_TIMEOUT {
+                (self.log)("The Apelora agent is not running, so its hold ends.");
+                self.galera.update(|record| record.hold = None)?;
+            }
+            sleep(POLL_INTERVAL);
+        }
+    }
+
+    fn sign_of_agent(&self) -> Option<SystemTime> {
+        fs::metadata(outage_path(&self.galera.installation)).and_then(|file| file.modified()).ok()
+    }
+
+    /// Prepares an ordinary start. Returns `None` if the agent has requested a hold meanwhile.
+    fn admit(&self) -> Result<Option<Start>, CommandError> {
+        let position = self.data.measure()?.map(|data| data.position);
+        let (peers, began) = (Peers::of(self.galera)?, Instant::now());
+        let is_last = self.decide_start()?.alone_from.is_some();
+        let mut has_logged = false;
+        let (discard, needs_backup) = loop {
+            let answers = peers.as_ref().map(|peers| peers.poll_blocking(self.galera.other_hosts()));
+            let (answers, record) = (answers.transpose()?.unwrap_or_default(), self.galera.record()?);
+            if record.hold.is_some() {
+                return Ok(None);
+            }
+            match admit(self.galera.address, &record, position.as_ref(), is_last, &answers, began.elapsed()) {
+                Admission::Start { discard, needs_backup } => break (discard, needs_backup),
+                Admission::Diverged(host) => {
+                    return Err(CommandError::escaped(format_args!(
+                        "this host and {} have been through different recoveries, so their data differ. To back this \
+                         host's data up and replace them, run `apelora-galera rejoin` here",
+                        peers.map_or_else(|| host.to_string(), |peers| peers.name(host))
+                    )));
+                }
+                Admission::Wait if std::mem::replace(&mut has_logged, true) => sleep(PEER_INTERVAL),
+                Admission::Wait => (self.log)("Waiting for the agent of any other database host."),
+            }
+        };
+        if let Some(position) = position.filter(|_| needs_backup) {
+            self.back_up(position)?;
+        }
+        self.data.discard(discard)?;
+        let decision = self.decide_start()?;
+        self.data.discard(Discard { view: decision.forget_view, flag: false })?;
+        if let Some(position) = &decision.alone_from {
+            let path = self.galera.path(STARTED_ALONE);
+            write_file(&path, format!("{position}\n").as_bytes(), None).map_err(at(&path))?;
+        }
+        let start = if decision.alone_from.is_some() { Start::Bootstrap } else { Start::Join };
+        self.galera.update(|record| {
+            let needed = record.discard();
+            let may_start =
+                record.hold.is_none() && needed.view <= discard.view && needed.flag <= discard.flag;
+            may_start.then(|| {
+                record.start(self.galera.address);
+                start
+            })
+        })
+    }
+
+    fn decide_start(&self) -> Result<start::Start, CommandError> {
+        Ok(start::decide(&start::Facts {
+            grastate: &self.data.grastate()?,
+            gvwstate: &self.data.gvwstate()?,
+            started_alone: read_or_empty(&self.galera.path(STARTED_ALONE))?.trim(),
+            hosts: self.galera.hosts.len(),
+        }))
+    }
+
+    /// Dumps the database. The watchdog deletes the file if the cluster that this node joins has all its commits.
+    fn back_up(&self, position: Position) -> Result<(), CommandError> {
+        let file = dated(&self.galera.installation.backup_folder(), "before-rejoin-", ".sql.gz");
+        (self.log)(&format!(
+            "A state transfer could overwrite unreplicated commits. Writing {}.",
+            file.display()
+        ));
+        let server = PrivateServer::without_replication(&self.data)?;
+        let dumped =
+            programs::run(galera_command(&["dump"]).arg(&file).arg("apelora").arg(&server.socket), "");
+        server.stop().and(dumped).map_err(|error| {
+            CommandError::Failed(format!(
+                "its data must be backed up before it may rejoin, and that fails: {error}"
+            ))
+        })?;
+        let replaced = self.galera.update(|record| {
+            let is_replaced = |old: &Backup| {
+                old.position.cluster == position.cluster && old.position.seqno <= position.seqno
+            };
+            let (replaced, kept): (Vec<_>, _) = record.backups.drain(..).partition(is_replaced);
+            record.backups = kept;
+            record.backups.push(Backup { position, file });
+            replaced
+        })?;
+        // A file that cannot be deleted only takes up space.
+        replaced.iter().for_each(|old| drop(fs::remove_file(&old.file)));
+        Ok(())
+    }
+}

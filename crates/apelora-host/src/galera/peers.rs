@@ -1,0 +1,102 @@
+//! Polls the agents of the database's hosts for their reports.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::net::IpAddr;
+
+use apelora_galera::{Answer, Report};
+use apelora_http::mutual;
+use apelora_sharing::Host;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::Galera;
+use crate::command_error::CommandError;
+use crate::local::files::Files;
+use crate::sharing::link::{CONNECT_TIMEOUT, Link, SHORT};
+use crate::sharing::protocol::{MESSAGE_MAX, Refusal, Request, receive, send};
+use crate::sharing::state::{Joined, State};
+use crate::system::single_thread_runtime;
+
+/// The agents of the hosts that run a worker, by their addresses in the database.
+pub(crate) struct Peers {
+    link: Link,
+    hosts: BTreeMap<IpAddr, (String, Host)>,
+}
+
+impl Peers {
+    pub(crate) fn new(link: Link, joined: &Joined) -> Self {
+        Self { link, hosts: joined.workers().map(|(name, host)| (host.address.ip(), (name, host))).collect() }
+    }
+
+    /// For a command. Returns `None` if this host has no shared configuration, and therefore no agent.
+    pub(super) fn of(galera: &Galera) -> Result<Option<Self>, CommandError> {
+        let Ok(files) = Files::open_to_read(galera.installation.clone()) else { return Ok(None) };
+        let state = State(&files);
+        let joined = state.joined_if_whole()?.filter(|_| state.has_identity() && !state.has_left());
+        joined.map(|joined| Ok(Self::new(Link(state.identity()?), &joined))).transpose()
+    }
+
+    /// A host's name for people, such as `s3 (10.0.0.13)`.
+    pub(crate) fn name(&self, address: IpAddr) -> String {
+        self.hosts
+            .get(&address)
+            .map_or_else(|| address.to_string(), |(name, _)| format!("{name} ({address})"))
+    }
+
+    /// Polls the given hosts concurrently.
+    pub(crate) async fn poll(&self, addresses: impl IntoIterator<Item = IpAddr>) -> BTreeMap<IpAddr, Answer> {
+        let mut polls = JoinSet::new();
+        for address in addresses {
+            let (link, host) = (self.link.clone(), self.hosts.get(&address).map(|(_, host)| host.clone()));
+            polls.spawn(async move {
+                match host {
+                    Some(host) => (address, poll_one(&link, &host).await),
+                    None => (address, Answer::NoAgent),
+                }
+            });
+        }
+        polls.join_all().await.into_iter().collect()
+    }
+
+    /// Like [`Self::poll`], outside a runtime.
+    pub(super) fn poll_blocking(
+        &self,
+        addresses: impl IntoIterator<Item = IpAddr>,
+    ) -> Result<BTreeMap<IpAddr, Answer>, CommandError> {
+        Ok(single_thread_runtime()?.block_on(self.poll(addresses)))
+    }
+}
+
+impl Galera {
+    /// The addresses of the other hosts.
+    pub(crate) fn other_hosts(&self) -> Vec<IpAddr> {
+        self.hosts.iter().copied().filter(|host| *host != self.address).collect()
+    }
+}
+
+async fn poll_one(link: &Link, host: &Host) -> Answer {
+    let connected = timeout(CONNECT_TIMEOUT, mutual::connect(host.address, Some(&link.0), &host.key.0)).await;
+    let mut stream = match connected {
+        Ok(Ok(stream)) => stream,
+        Err(_) => return Answer::Silent,
+        Ok(Err(error)) => {
+            return match error.kind() {
+                ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable | ErrorKind::TimedOut => {
+                    Answer::Silent
+                }
+                _ => Answer::NoAgent,
+            };
+        }
+    };
+    let exchange = async {
+        send(&mut stream, &Request::Galera).await?;
+        receive::<Result<Option<Report>, Refusal>>(&mut stream, MESSAGE_MAX).await
+    };
+    match timeout(SHORT, exchange).await {
+        Ok(Ok(Ok(Some(report)))) => Answer::Report(Box::new(report)),
+        // An agent closes the connection after a request that it cannot parse.
+        Ok(Err(_)) => Answer::OldAgent,
+        _ => Answer::NoAgent,
+    }
+}

@@ -1,0 +1,171 @@
+//! Recovers the replicated database together with the other agents. The crate `apelora-galera` decides each step.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use apelora_fencing::upkeep::DatabaseOutage;
+use apelora_galera::{Action, Blocker, Diagnosis, Node, Report, Situation, Survey, diagnose, next_action};
+use tokio::task::block_in_place;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use super::Agent;
+use crate::command_error::CommandError;
+use crate::galera::peers::Peers;
+use crate::galera::{Galera, node, outage_path};
+use crate::system;
+
+const LOG: &str = "apelora::sharing::agent::recovery";
+/// The pause between two checks while this host's node is serving, or while the host has none.
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+/// The pause between two surveys while it is not.
+const OUTAGE_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between two surveys while it is serving. They keep the set of gated peers current.
+const PEER_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a new diagnosis must last before it is published. A booting host passes through states that need nobody.
+const DIAGNOSIS_DELAY: Duration = Duration::from_secs(15);
+
+/// What the agent remembers between two steps. Losing it only delays a recovery.
+#[derive(Default)]
+struct Recovery {
+    surveyed_at: Option<Instant>,
+    waiting: Option<(Wait, Instant)>,
+    published: Option<Diagnosis>,
+    candidate: Option<(Diagnosis, Instant)>,
+}
+
+/// What the agent is waiting under. A change restarts the wait.
+#[derive(PartialEq, Eq)]
+struct Wait {
+    silent: BTreeSet<IpAddr>,
+    is_bootstrapped: bool,
+}
+
+pub(super) async fn run(agent: Arc<Agent>) {
+    let (mut recovery, mut logged) = (Recovery::default(), None);
+    loop {
+        let result = recovery.step(&agent).await;
+        let error = result.as_ref().err().map(ToString::to_string);
+        if let Some(error) = error.as_ref().filter(|_| error != logged) {
+            warn!(target: LOG, error, "this host cannot take part in a recovery of the database");
+        }
+        logged = error;
+        sleep(result.unwrap_or(IDLE_INTERVAL)).await;
+    }
+}
+
+impl Agent {
+    pub(super) fn galera_report(&self) -> Result<Option<Report>, CommandError> {
+        Galera::find(&self.files.installation)?.map(|galera| galera.report(self.is_in_setup())).transpose()
+    }
+
+    /// Why the start gate keeps this host's MariaDB stopped.
+    pub(super) fn galera_problem(&self) -> Option<String> {
+        let problem = Galera::find(&self.files.installation).ok()??.record().ok()?.problem?;
+        Some(format!("MariaDB cannot start: {problem}"))
+    }
+}
+
+impl Recovery {
+    /// Returns the pause before the next step.
+    async fn step(&mut self, agent: &Agent) -> Result<Duration, CommandError> {
+        let Some(galera) = Galera::find(&agent.files.installation)? else { return Ok(self.idle(agent)) };
+        let own = block_in_place(|| galera.report(agent.is_in_setup()))?;
+        let is_serving = matches!(own.node, Node::Serving(_)) && own.record.hold.is_none();
+        let knows_peers = own.record.gated_peers.len() + 1 == own.hosts.len();
+        if is_serving && knows_peers && self.surveyed_at.is_some_and(|at| at.elapsed() < PEER_INTERVAL) {
+            return Ok(self.idle(agent));
+        }
+        let peers = Peers::new(agent.link.clone(), &agent.joined());
+        let survey = Survey { address: galera.address, own, peers: peers.poll(galera.other_hosts()).await };
+        self.surveyed_at = Some(Instant::now());
+        let action = next_action(&survey, self.waited(&survey), u64::from_le_bytes(system::random()?));
+        block_in_place(|| act(&galera, &survey, &action))?;
+        if is_serving {
+            return Ok(self.idle(agent));
+        }
+        let diagnosis = self.publishable(diagnose(&survey, &|host| peers.name(host)));
+        block_in_place(|| galera.write_outage(&outage(diagnosis)))?;
+        Ok(OUTAGE_INTERVAL)
+    }
+
+    fn idle(&mut self, agent: &Agent) -> Duration {
+        // It exists only after an outage.
+        drop(fs::remove_file(outage_path(&agent.files.installation)));
+        *self = Self { surveyed_at: self.surveyed_at, ..Self::default() };
+        IDLE_INTERVAL
+    }
+
+    /// How long the same hosts have been reachable without a primary component.
+    fn waited(&mut self, survey: &Survey) -> Duration {
+        let is_bootstrapped = survey.own.record.consent.as_ref().is_some_and(|it| it.is_bootstrapped);
+        let wait = Wait { silent: survey.silent(), is_bootstrapped };
+        let restarts = matches!(
+            Situation::of(survey),
+            Situation::Serving(_)
+                | Situation::Blocked { blocker: Blocker::Stopped(_) | Blocker::Busy(..), .. }
+        );
+        let since = self.waiting.take().filter(|(known, _)| *known == wait && !restarts);
+        let (_, since) = self.waiting.insert(since.unwrap_or((wait, Instant::now())));
+        since.elapsed()
+    }
+
+    /// Returns the diagnosis to publish: the previous one, until a new one has lasted for [`DIAGNOSIS_DELAY`].
+    fn publishable(&mut self, diagnosis: Diagnosis) -> Diagnosis {
+        let candidate = self.candidate.take().filter(|(known, _)| *known == diagnosis);
+        let (_, since) = self.candidate.insert(candidate.unwrap_or((diagnosis.clone(), Instant::now())));
+        match &self.published {
+            Some(published) if *published == diagnosis || since.elapsed() < DIAGNOSIS_DELAY => {
+                published.clone()
+            }
+            _ => {
+                info!(target: LOG, cause = diagnosis.cause, command = diagnosis.command, "this host has no database");
+                self.published.insert(diagnosis).clone()
+            }
+        }
+    }
+}
+
+/// Stores the action, unless the start gate or an operator has changed the record since the survey began.
+fn act(galera: &Galera, survey: &Survey, action: &Action) -> Result<(), CommandError> {
+    let is_stored = galera.update(|record| {
+        let is_current = *record == survey.own.record;
+        if is_current {
+            record.apply(survey.address, action);
+        }
+        survey.update_gated_peers(&mut record.gated_peers);
+        is_current
+    })?;
+    match action {
+        _ if !is_stored => {}
+        Action::Wait => {}
+        Action::Hold => {
+            if survey.own.record.hold.is_none() {
+                warn!(target: LOG, "the database has no primary component; stopping MariaDB to read its position");
+            }
+            node::kill();
+        }
+        Action::Release => info!(target: LOG, "MariaDB may start again"),
+        Action::Consent(attempt) => warn!(
+            target: LOG,
+            attempt = attempt.id,
+            host = %attempt.host,
+            position = %attempt.position,
+            missing = ?attempt.missing,
+            "consented to a recovery of the database"
+        ),
+        Action::EndConsent => info!(target: LOG, "the recovery attempt is aborted"),
+        Action::Bootstrap => {
+            warn!(target: LOG, "all participants have consented; bootstrapping the database")
+        }
+    }
+    Ok(())
+}
+
+fn outage(diagnosis: Diagnosis) -> DatabaseOutage {
+    let Diagnosis { missing, cause, command, works_elsewhere: _ } = diagnosis;
+    DatabaseOutage { missing, cause, is_automatic: command.is_none(), command }
+}
