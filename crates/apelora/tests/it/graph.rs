@@ -70,6 +70,7 @@ fn check(crates: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     }
     for pure in [
         "apelora-fencing",
+        "apelora-galera",
         "apelora-lease",
         "apelora-maintenance",
         "apelora-nights",

@@ -1,7 +1,8 @@
 """Follows docs/protect.md word by word on three hosts with real Incus, then cuts a host off and waits for the message.
 
 A lab's scenarios, each SCENARIO[:JOB,...], run one after the other on one cluster, the page first. `whole-page` goes on
-after the repair. setup.py has `flags`, `outside` and `database`, and upgrade.py has `upgrade`.
+after the repair. setup.py has `flags`, `outside` and `database`, upgrade.py has `upgrade`,
+and outage.py has `site-outage`.
 `year-servers` (servers.py) and `year-changes` (changes.py) go on with the installation that they find,
 or make one. They change the cluster's members, so no other scenario can follow them. `lease` (lease.py) makes
 an installation without BMCs, and must be last too. So must `restore` (restore.py), which loses all hosts.
@@ -26,6 +27,7 @@ from install.protect import changes, lease, lxd, page, restore, servers
 from install.protect.lab import Answers, Host, Lab, at_once
 from install.protect.leaks import passwords_stay_private
 from install.protect.operator import answers, tokens
+from install.protect.outage import site_outage
 from install.protect.screens import assert_shows
 from install.protect.setup import (
     ADMIN,
@@ -167,6 +169,7 @@ ALL = {
     "page": functools.partial(cases_of_the_page, whole=False),
     "whole-page": functools.partial(cases_of_the_page, whole=True),
     "upgrade": upgrade,
+    "site-outage": site_outage,
     "lxd": lxd.after_the_page,
     **SCENARIOS,
 }

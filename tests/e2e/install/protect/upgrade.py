@@ -63,6 +63,8 @@ def upgrade(lab: Lab) -> Cases:
             shown = host.run("apt-get install -y -o Dpkg::Options::=--force-confold ./new.deb")
             assert "1 upgraded" in shown, shown
             assert "before-stop" in host.run("systemctl show --property=ExecStop mariadb")
+            gate = host.run("systemctl show --property=ExecStartPre mariadb")
+            assert "before-start" in gate and "ignore_errors=no" in gate, gate
             if host is first:
                 host.run("apelora db upgrade")
             host.run("systemctl restart apelora-server apelora-worker apelora-galera-watchdog")

@@ -1,0 +1,354 @@
+"""Outages of the whole replicated database: written cases, and seeded rounds of random faults."""
+
+import concurrent.futures
+import contextlib
+import random
+import re
+import threading
+import time
+
+from harness import equal
+from three_hosts import poll
+
+# The agents' wait for a missing host, and what a recovery may add on a busy machine.
+RECOVERY_SECONDS = 180 + 150
+FORCE = r"apelora-galera recover --force(?: --lost [\d.]+)*"
+
+
+def at_once(action, things):
+    with concurrent.futures.ThreadPoolExecutor(8) as pool:
+        list(pool.map(action, things))
+
+
+def others(lab, *hosts):
+    return [host for host in lab.hosts if host not in hosts]
+
+
+def finish(lab, missing=()):
+    """Repairs every fault, and judges the outage. Returns the number of writes that are only in a backup."""
+    lab.heal()
+    for host in sorted(lab.without_power):
+        lab.power_on(host)
+        # The manual's rule after a forced recovery: one host at a time.
+        if any(map(lab.is_synced, lab.running())):
+            poll(lambda host=host: lab.is_synced(host), 240, f"h{host} rejoins")
+    lab.healthy()
+    lab.primaries.judge()
+    return lab.writer.judge(missing)
+
+
+def wait_until_works(lab, hosts, seconds=RECOVERY_SECONDS):
+    try:
+        poll(lambda: lab.works(hosts) or time.sleep(0.5), seconds, f"the database works on {hosts}")
+    except AssertionError as error:
+        raise AssertionError(f"{error}\n{lab.describe_all()}") from None
+
+
+def notified(lab, pattern, since, seconds=240):
+    """Waits for a notification after the first `since`. Returns the sending host and the match."""
+
+    def found():
+        matches = ((host, re.search(pattern, text)) for host, text in lab.notifications[since:])
+        return next(((host, match[0]) for host, match in matches if match), None)
+
+    return poll(found, seconds, f"a notification with {pattern}")
+
+
+def diagnosed(lab, host, text):
+    poll(lambda: text in lab.outage(host).get("cause", ""), 90, f"h{host} reports: {text}")
+    return lab.outage(host)
+
+
+def restart(lab, delays):
+    def one(host):
+        time.sleep(delays[host - 1])
+        lab.stop_cleanly(host)
+        lab.on(host, "systemctl", "start", "--no-block", "mariadb")
+
+    at_once(one, lab.hosts)
+
+
+def shut_down_without_quorum(lab):
+    """The switch fails before a UPS stops the hosts, so Galera marks none as the last."""
+    at_once(lab.isolate, lab.hosts)
+    poll(lambda: not any(map(lab.is_synced, lab.hosts)), 60, "no host has quorum")
+    at_once(lab.stop_cleanly, lab.hosts)
+    lab.power_off(*lab.hosts)
+    lab.heal()
+
+
+def shut_down_in_order(lab, order):
+    """Returns a write that only the last host has."""
+    for host in order[:-1]:
+        lab.stop_cleanly(host)
+    number = lab.writer.write(order[-1])
+    lab.stop_cleanly(order[-1])
+    lab.power_off(*lab.hosts)
+    return number
+
+
+# Written cases. Each begins and ends with a healthy cluster of three hosts.
+
+
+def overlapping_restarts_end_within_two_minutes(lab):
+    for delays in (0, 0, 6), (0, 3, 6):
+        began = time.monotonic()
+        restart(lab, delays)
+        wait_until_works(lab, lab.hosts, 120 - (time.monotonic() - began))
+        print(f"# restarts after {delays} s: healthy after {time.monotonic() - began:.0f} s")
+        finish(lab)
+
+
+def all_hosts_return_after_a_shutdown_without_quorum(lab):
+    recoveries, restores, since = lab.audited("database.recovered"), lab.audited("database.restored"), len(lab.notifications)
+    shut_down_without_quorum(lab)
+    lab.power_on(*lab.hosts)
+    print(f"# healthy {lab.healthy():.0f} s after the boot")
+    finish(lab)
+    equal((lab.audited("database.recovered"), lab.audited("database.restored")), (recoveries + 1, restores))
+    notified(lab, "recovered automatically", since)
+
+
+def the_last_host_is_missing_and_one_command_recovers(lab):
+    number = shut_down_in_order(lab, [1, 2, 3])
+    lab.power_on(1, 2)
+    outage = diagnosed(lab, 1, "may have the newest data")
+    equal((outage["missing"], outage["is_automatic"]), ([f"h3 ({lab.address(3)})"], False))
+    equal(outage["command"], f"apelora-galera recover --force --lost {lab.address(3)}")
+    assert outage["command"] in lab.on(2, "apelora-galera", "status", code=1)
+    assert "was not given with --lost" in lab.on(1, "apelora-galera", "recover", "--force", code=1)
+    assert "one at a time" in lab.on(1, *outage["command"].split())
+    wait_until_works(lab, [1, 2])
+
+    # h3 was the last to shut down, but must neither start alone, nor lose its data because its backup fails.
+    backups = lab.files(3) / "backups/apelora"
+    backups.mkdir(exist_ok=True)
+    backups.rename(backups.with_name("moved"))
+    backups.touch()
+    lab.power_on(3)
+    diagnosed(lab, 3, "must be backed up")
+    assert not lab.status(3) and lab.works([1, 2])
+    backups.unlink()
+    assert finish(lab, missing=[3]) > 0 and number not in lab.writer.acknowledged
+
+
+def a_power_cut_is_recovered_without_one_host(lab):
+    since = len(lab.notifications)
+    lab.power_off(*lab.hosts)
+    lab.power_on(1, 2)
+    began = time.monotonic()
+    assert diagnosed(lab, 1, "recovered automatically without it")["is_automatic"]
+    notified(lab, r"h3 \(", since)
+    assert not lab.status(1) and not lab.status(2), "the survivors have not waited for a slow boot"
+    # The first bootstrap is killed after the cluster has got its new id.
+    chosen = poll(lambda: next((h for h in (1, 2) if lab.record(h)["needs_precautions"]), None), 240, "a bootstrap")
+    poll(lambda: (lab.files(chosen) / "run/mysqld/apelora-galera.sock").exists(), 60, "the private server runs")
+    for unit in "apelora-agent", "mariadb":
+        lab.on(chosen, "systemctl", "kill", "--signal=KILL", unit)
+    wait_until_works(lab, [1, 2])
+    print(f"# the database works {time.monotonic() - began:.0f} s after the boot")
+    notified(lab, "recovered automatically", since)
+    finish(lab, missing=[3])
+
+
+def the_setting_leaves_a_missing_host_to_the_operator(lab):
+    settings = lab.files(2) / "etc/apelora/apelora.toml"
+    settings.write_text("database_recover_without_host = false\n")
+    since = len(lab.notifications)
+    lab.power_off(*lab.hosts)
+    lab.power_on(1, 2)
+    diagnosed(lab, 1, "database_recover_without_host")
+    equal(notified(lab, FORCE, since)[1], f"apelora-galera recover --force --lost {lab.address(3)}")
+    time.sleep(90)
+    assert not any(lab.record(host)["hold"] or lab.status(host) for host in (1, 2))
+    senders = [host for host, text in lab.notifications[since:] if re.search(FORCE, text)]
+    equal(sorted(senders), [1, 2], "the hosts that have notified")
+    settings.write_text("")
+    finish(lab)
+
+
+def a_stopped_database_or_agent_prevents_a_recovery(lab):
+    shut_down_without_quorum(lab)
+    lab.power_on(*lab.hosts)
+    lab.on(3, "systemctl", "stop", "apelora-agent")
+    diagnosed(lab, 1, f"agent on h3 ({lab.address(3)}) is not running")
+    lab.on(2, "apelora-galera", "position")
+    lab.on(3, "systemctl", "start", "apelora-agent")
+    diagnosed(lab, 1, f"MariaDB is stopped on h2 ({lab.address(2)})")
+    time.sleep(30)
+    equal(lab.on(2, "systemctl", "show", "ActiveState", "mariadb"), "inactive\n")
+    assert not any(map(lab.status, lab.hosts))
+    lab.on(2, "systemctl", "start", "--no-block", "mariadb")
+    finish(lab)
+
+
+def a_consent_survives_a_reboot_and_blocks_a_manual_recovery(lab):
+    shut_down_without_quorum(lab)
+    lab.power_on(*lab.hosts)
+    chosen = poll(lambda: next((h for h in lab.hosts if lab.record(h)["consent"]), None), 120, "a proposal")
+    # The frozen start gate cannot bootstrap.
+    lab.on(chosen, "pkill", "-STOP", "-f", "^apelora galera gate")
+    rest = others(lab, chosen)
+    poll(lambda: any(lab.record(host)["consent"] for host in rest), 60, "a consent")
+    lab.power_off(*lab.hosts)
+    bound = next(host for host in rest if lab.record(host)["consent"])
+    lab.power_on(*rest)
+    command = diagnosed(lab, bound, "whose outcome is unknown")["command"]
+    assert "has consented" in lab.on(bound, "apelora-galera", "position", code=1)
+    lab.on(bound, *command.split())
+    wait_until_works(lab, rest)
+    finish(lab, missing=[chosen])
+
+
+def a_host_that_was_only_cut_off_saves_its_data(lab):
+    """h3 keeps running without quorum while the others are recovered without it."""
+    lab.power_off(1, 2)
+    lab.isolate(3)
+    lab.power_on(1, 2)
+    wait_until_works(lab, [1, 2])
+    assert not lab.is_synced(3)
+    finish(lab, missing=[3])
+    assert "Writing /var/backups/apelora/before-rejoin" in lab.service_log(3, "mariadb")
+
+
+def a_host_of_a_different_recovery_is_not_overwritten(lab):
+    """The documented limit: the lost hosts return together while the recovered one is off."""
+    lab.power_off(*lab.hosts)
+    lab.power_on(1)
+    lab.on(1, "apelora-galera", "recover", "--force", "--lost", lab.address(2), "--lost", lab.address(3))
+    number = lab.writer.write(1)
+    lab.power_off(1)
+    lab.power_on(2, 3)
+    wait_until_works(lab, [2, 3])
+    lab.power_on(1)
+    diagnosed(lab, 1, "different recoveries")
+    assert not lab.status(1)
+    lab.on(1, "apelora-galera", "rejoin")
+    assert finish(lab, missing=lab.hosts) > 0 and number not in lab.writer.acknowledged
+
+
+SHORT = [all_hosts_return_after_a_shutdown_without_quorum, the_last_host_is_missing_and_one_command_recovers]
+LONG = [
+    overlapping_restarts_end_within_two_minutes,
+    a_power_cut_is_recovered_without_one_host,
+    the_setting_leaves_a_missing_host_to_the_operator,
+    a_stopped_database_or_agent_prevents_a_recovery,
+    a_consent_survives_a_reboot_and_blocks_a_manual_recovery,
+    a_host_that_was_only_cut_off_saves_its_data,
+    a_host_of_a_different_recovery_is_not_overwritten,
+]
+
+
+# Seeded rounds.
+
+
+def power_cut(lab, rng):
+    lab.power_off(*lab.hosts)
+
+
+def staggered_power_cut(lab, rng):
+    for host in rng.sample(lab.hosts, len(lab.hosts)):
+        lab.power_off(host)
+        time.sleep(rng.uniform(0, 6))
+
+
+def clean_shutdown(lab, rng):
+    shut_down_in_order(lab, rng.sample(lab.hosts, len(lab.hosts)))
+
+
+def shutdown_without_quorum(lab, rng):
+    shut_down_without_quorum(lab)
+
+
+def power_cut_during_shutdown(lab, rng):
+    for host in rng.sample(lab.hosts, rng.randrange(1, len(lab.hosts))):
+        lab.stop_cleanly(host)
+    lab.power_off(*lab.hosts)
+
+
+def overlapping_restarts(lab, rng):
+    restart(lab, [rng.uniform(0, 6) for _ in lab.hosts])
+
+
+OUTAGES = [
+    power_cut,
+    power_cut,
+    staggered_power_cut,
+    clean_shutdown,
+    shutdown_without_quorum,
+    shutdown_without_quorum,
+    power_cut_during_shutdown,
+    overlapping_restarts,
+]
+DISTURBANCES = ["none", "killed agents", "partition", "reboot", "return"]
+
+
+@contextlib.contextmanager
+def disturbed(lab, rng, kind):
+    """Adds a fault at the moment at which a recovery has reached a random step."""
+    step, victim, pause = rng.choice(["hold", "consent"]), rng.choice(lab.running()), rng.uniform(5, 25)
+    ended = threading.Event()
+
+    def disturb():
+        while not any(lab.record(host).get(step) for host in lab.running()):
+            if ended.wait(0.1):
+                return False
+        if kind == "killed agents":
+            for _ in range(3):
+                lab.on(rng.choice(lab.running()), "systemctl", "kill", "--signal=KILL", "apelora-agent", code=None)
+                time.sleep(rng.uniform(0, 4))
+        elif kind == "partition":
+            lab.isolate(victim)
+            time.sleep(pause)
+            lab.heal()
+        elif kind == "reboot":
+            lab.run("off", victim)
+            lab.run("on", victim)
+        elif kind == "return" and lab.without_power:
+            lab.power_on(min(lab.without_power))
+        return True
+
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        future = pool.submit(disturb)
+        try:
+            yield
+        finally:
+            ended.set()
+        print(f"# {kind} at the first {step}" if future.result() else "# the agents did not need to act")
+
+
+def seeded_round(lab, seed):
+    rng = random.Random(f"{len(lab.hosts)} hosts, round {seed}")
+    outage, kind = rng.choice(OUTAGES), rng.choice(DISTURBANCES)
+    since = len(lab.notifications)
+    outage(lab, rng)
+    missing = rng.sample(lab.hosts, rng.choice([0, 0, 0, 1, 1, len(lab.hosts) // 2 + 1])) if lab.without_power else []
+    for host in rng.sample(sorted(lab.without_power), len(lab.without_power)):
+        if host not in missing:
+            lab.power_on(host)
+            time.sleep(rng.uniform(0, 3))
+    began = time.monotonic()
+
+    def result():
+        if lab.works(lab.running()):
+            return "works"
+        commands = (re.search(FORCE, text) for _, text in lab.notifications[since:])
+        return next((command[0] for command in commands if command and lab.without_power), None) or time.sleep(1)
+
+    with disturbed(lab, rng, kind):
+        try:
+            ending = poll(result, 2 * RECOVERY_SECONDS, "a working database or a notification")
+        except AssertionError as error:
+            raise AssertionError(f"{error}\n{lab.describe_all()}") from None
+    took = time.monotonic() - began
+    if ending != "works" and lab.without_power and rng.random() < 0.7:
+        # A disturbance may have changed which hosts are missing, or have let the database recover.
+        lost = [word for host in sorted(lab.without_power) for word in ("--lost", lab.address(host))]
+        printed = lab.on(rng.choice(lab.running()), "apelora-galera", "recover", "--force", *lost, code=None, limit=300)
+        assert "works" in printed, printed
+        wait_until_works(lab, lab.running())
+        ending = "notified and forced"
+    elif ending != "works":
+        ending = "notified"
+    saved = finish(lab, missing)
+    print(f"# round {seed}: {outage.__name__}, missing {missing}: {ending} after {took:.0f} s; {saved} writes in a backup")
