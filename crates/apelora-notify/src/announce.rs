@@ -7,6 +7,7 @@ use apelora_api::{FindingCode, Level, Status};
 use apelora_maintenance::HoldEvent;
 use serde::{Deserialize, Serialize};
 
+use crate::database_recoveries::{self, Recovery};
 use crate::health::HealthMemory;
 use crate::holds::HoldMemory;
 use crate::message::Content;
@@ -43,6 +44,8 @@ pub struct Input<'a> {
     pub is_beside_ironic: bool,
     /// The newest proofs that a member is off, newest first. They must be read before `status`.
     pub proofs: &'a [Proof],
+    /// The newest recoveries of the replicated database, newest first.
+    pub recoveries: &'a [Recovery],
     /// The targets that take messages.
     pub listeners: &'a [Listener],
 }
@@ -129,6 +132,10 @@ pub fn announce(memory: &Memory, input: &Input<'_>) -> Announced {
     };
     if let Some(content) = memory.verdict.resume(status, now, input.stalled_for) {
         send(&known, false, content);
+    }
+    for recovery in database_recoveries::take_new(memory.proofs.entries_mut(), input.recoveries) {
+        let content = database_recoveries::describe(recovery);
+        send(&known, content.needs_person, content);
     }
     if let Some(Update { content, is_for_all }) = memory.verdict.update(status, now) {
         send(&known, is_for_all, content);

@@ -5,6 +5,7 @@
 //! again. None does I/O or reads a clock.
 
 mod announce;
+mod database_recoveries;
 mod health;
 mod holds;
 mod message;
@@ -17,6 +18,7 @@ mod verdict;
 mod windows;
 
 pub use announce::{Announced, Input, Listener, Memory, Outgoing, announce, may_beat};
+pub use database_recoveries::Recovery;
 pub use holds::HOLD_BATCH;
 pub use message::{Content, Message, Severity, Topic};
 pub use proofs::{PROOF_BATCH, Proof};

@@ -66,6 +66,11 @@ impl ProofMemory {
         (!missed.is_empty()).then(|| describe(&missed))
     }
 
+    /// The map, which also holds the keys of notified database recoveries.
+    pub(crate) const fn entries_mut(&mut self) -> &mut BTreeMap<String, i64> {
+        &mut self.0
+    }
+
     fn cover(&mut self, proof: &Proof) {
         let covered = self.0.entry(proof.member.clone()).or_insert(proof.seq);
         *covered = proof.seq.max(*covered);

@@ -1,5 +1,6 @@
 //! Plays courses of verdicts and holds, one round a second, and checks the messages.
 
+mod database_recoveries;
 mod holds_and_health;
 mod network_lease;
 mod outages;
@@ -16,7 +17,9 @@ use crate::Topic::{
     AllClear, HealthChanged, HoldsChanged, RecoveryFinished, RecoveryMissed, Reminder, TargetAdded,
     VerdictChanged,
 };
-use crate::{Content, Input, Listener, Memory, Proof, RunningWindow, Severity, Topic, announce, may_beat};
+use crate::{
+    Content, Input, Listener, Memory, Proof, Recovery, RunningWindow, Severity, Topic, announce, may_beat,
+};
 
 const HOUR: u64 = 3_600;
 
@@ -115,6 +118,7 @@ struct Rig {
     events: Vec<(Duration, HoldEvent)>,
     windows: Vec<RunningWindow>,
     proofs: Vec<Proof>,
+    recoveries: Vec<Recovery>,
     /// The second, the target and the content of each message.
     sent: Vec<(u64, String, Content)>,
 }
@@ -131,6 +135,7 @@ impl Rig {
             events: Vec::new(),
             windows: Vec::new(),
             proofs: Vec::new(),
+            recoveries: Vec::new(),
             sent: Vec::new(),
         };
         rig.play(&protected(), 1);
@@ -152,6 +157,7 @@ impl Rig {
                 ending_windows: &self.windows,
                 is_beside_ironic: true,
                 proofs: &self.proofs,
+                recoveries: &self.recoveries,
                 listeners: &self.listeners,
             };
             let announced = announce(&memory, &input);

@@ -5,11 +5,13 @@ use std::time::Duration;
 use apelora_api::Status;
 use apelora_incidents::{failures, with_cluster_outages};
 use apelora_notify::{
-    HOLD_BATCH, Input, Listener, Memory, Message, Outgoing, PROOF_BATCH, Proof, RunningWindow, WINDOW_WARNING,
+    HOLD_BATCH, Input, Listener, Memory, Message, Outgoing, PROOF_BATCH, Proof, Recovery, RunningWindow,
+    WINDOW_WARNING,
 };
 use apelora_pages::Section;
 use apelora_store::{
-    Announcement, AnnouncerState, EntryWithNode, OpenOutages, ProofQuery, QueuedMessage, StoreError,
+    Announcement, AnnouncerState, DatabaseRecovery, EntryWithNode, OpenOutages, ProofQuery, QueuedMessage,
+    StoreError,
 };
 use tokio::time::Instant;
 
@@ -64,6 +66,14 @@ pub(super) async fn announce(
         |EntryWithNode { node, entry }| RunningWindow { node: node.name.unwrap_or(node.uuid), entry };
     let windows: Vec<_> =
         app.store().ending_windows(WINDOW_WARNING).await?.into_iter().map(running).collect();
+    let recovery = |DatabaseRecovery { id, host, is_manual, missing, new_cluster, .. }| Recovery {
+        id,
+        host,
+        is_manual,
+        missing,
+        may_have_lost_commits: new_cluster.is_some(),
+    };
+    let recoveries: Vec<_> = app.store().database_recoveries().await?.into_iter().map(recovery).collect();
     let memory = Memory::from_json(&memory);
     let input = Input {
         now,
@@ -73,6 +83,7 @@ pub(super) async fn announce(
         ending_windows: &windows,
         is_beside_ironic: app.store().ironic_url().is_some(),
         proofs: &proofs,
+        recoveries: &recoveries,
         listeners: &listeners,
     };
     let announced = apelora_notify::announce(&memory, &input);

@@ -160,6 +160,7 @@ impl Listening {
                 continue;
             };
             let input = Input {
+                recoveries: &[],
                 now: ms(now),
                 stalled_for: ms(0),
                 status: &status,
