@@ -189,6 +189,8 @@ findings! {
         "Let the server join with `apelora host add MEMBER`, and keep apelora-shutdown.service active.";
     TargetFailing, AtRisk, Never, DELIVERY, "Messages do not arrive.", "`apelora notify list` says why.";
     BackupFailing, AtRisk, Never, BACKUPS, "The daily backup fails on a host.", "Run it there to see the cause.";
+    UnreplicatedBackup, AtRisk, Never, UNREPLICATED, "A returning host saved a backup that may hold lost commits.",
+        "Check whether holds or power locks made just before the outage are missing, then move or delete the file.";
     CertificateEnds, AtRisk | Protected, Never, EXPIRY, "A certificate ends within a month.", "Renew it.";
     LastBackup, Protected, Never, None, "The age of the last good backup.", "";
     DoubtfulSetting, Protected, Never, None, "A number in the server's settings file has two readings.", "";
@@ -245,6 +247,7 @@ const ADD_SERVER: Link = Some(("Guide: add a server", "hosts#add-a-server"));
 const HOSTS: Link = Some(("Guide: the hosts", "hosts#when-a-host-is-away"));
 const REPLACE: Link = Some(("Guide: replace a server", "hosts#replace-remove-grow"));
 const BACKUPS: Link = Some(("Guide: backups", "install#backups"));
+const UNREPLICATED: Link = Some(("Runbook: lost commits", "runbooks/night#a-backup-may-hold-lost-commits"));
 const EXPIRY: Link = Some(("Guide: certificates", "security#what-expires"));
 const DELIVERY: Link = Some(("Guide: messages", "messages#delivery"));
 const OLD_HOLDS: Link = Some(("Guide: forgotten holds", "holds#find-forgotten-holds"));

@@ -12,6 +12,9 @@ pub struct Upkeep {
     pub daily_since: Option<i64>,
     /// Whether the latest daily backup has failed.
     pub has_backup_failed: bool,
+    /// The paths of backups that were saved before a full state transfer, and may hold commits that the cluster lacks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unreplicated_backups: Vec<String>,
     /// The certificates that stop working at their end.
     pub certificates: Vec<Certificate>,
 }

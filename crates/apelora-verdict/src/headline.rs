@@ -105,6 +105,7 @@ pub(crate) fn compose(
         (&[Code::RosterOutdated], "The network lease has to be enabled again."),
         (&[Code::NoShutdownLock], "A clean reboot would be switched off."),
         (&[Code::BackupFailing], "The daily backup fails."),
+        (&[Code::UnreplicatedBackup], "A backup may hold lost commits."),
         (&[Code::CertificateEnds], "A certificate has to be renewed."),
         (
             &[Code::ConfigurationUnavailable, Code::HostBehind, Code::HostEdited, Code::AgentSilent],

@@ -33,7 +33,12 @@ fn last_backup<'a>(facts: &Facts<'a>) -> Option<(Duration, &'a str)> {
 }
 
 pub(crate) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
-    backups(facts).into_iter().chain(certificates(facts)).map(Finding::from).collect()
+    backups(facts)
+        .into_iter()
+        .chain(unreplicated_backups(facts))
+        .chain(certificates(facts))
+        .map(Finding::from)
+        .collect()
 }
 
 fn backups(facts: &Facts<'_>) -> Option<Draft> {
@@ -58,6 +63,23 @@ fn backups(facts: &Facts<'_>) -> Option<Draft> {
     );
     let draft = finding(Code::BackupFailing, sentence).needing_person();
     Some(draft.with_command("apelora-galera backup"))
+}
+
+/// Uses only the workers' reports, so that every Apelora server computes the same status.
+fn unreplicated_backups(facts: &Facts<'_>) -> Option<Draft> {
+    let files = facts.workers.iter().flat_map(|worker| {
+        let paths = worker.upkeep.unreplicated_backups.iter();
+        paths.map(|path| format!("{} on {}", quotable(path), worker.host.name))
+    });
+    let files = Vec::from_iter(BTreeSet::from_iter(files));
+    let sentence = format!(
+        "A backup that a returning host saved before it rejoined the database may hold commits that the database \
+         lacks: {}. {}",
+        files.join(", "),
+        Code::UnreplicatedBackup.kind().remedy
+    );
+    let draft = finding(Code::UnreplicatedBackup, sentence).needing_person();
+    (!files.is_empty()).then(|| draft.with_command("apelora node maintenance list"))
 }
 
 fn certificates(facts: &Facts<'_>) -> Vec<Draft> {

@@ -19,6 +19,10 @@ use crate::sharing::https::{AUTHORITY_FILE, first_certificate};
 const NOTES: &str = "var/lib/apelora-backup";
 /// An empty file with the time of the last good backup.
 const SUCCEEDED: &str = "succeeded";
+/// Lists the backups that were saved before a full state transfer, one absolute path per line.
+const UNREPLICATED: &str = "unreplicated";
+/// Maximum number of those paths in a worker's report.
+const UNREPLICATED_MAX: usize = 8;
 /// Exists while the timer of the daily backup is enabled.
 const TIMER: &str = "etc/systemd/system/timers.target.wants/apelora-galera-backup.timer";
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -54,12 +58,31 @@ fn read(installation: &Installation, own: Option<(Purpose, PathBuf)>) -> Upkeep 
         backed_up_at: notes.join(SUCCEEDED).metadata().ok().map(|file| file.mtime()),
         daily_since: installation.root().join(TIMER).symlink_metadata().ok().map(|link| link.mtime()),
         has_backup_failed: notes.join("failed").exists(),
+        unreplicated_backups: unreplicated_backups(&notes),
         certificates: files.filter_map(|(purpose, path)| certificate(purpose, &path)).collect(),
     }
+}
+
+fn unreplicated_backups(notes: &Path) -> Vec<String> {
+    let list = apelora_text::read_file(&notes.join(UNREPLICATED), SIZE_MAX).unwrap_or_default();
+    list.lines().filter(|line| line.starts_with('/')).take(UNREPLICATED_MAX).map(str::to_owned).collect()
 }
 
 fn certificate(purpose: Purpose, path: &Path) -> Option<Certificate> {
     let summary = first_certificate(fs::read(Some(path).filter(|path| path.is_file())?).ok()?)?;
     let [from, until] = [summary.not_before, summary.not_after].map(|at| Some(at?.unix_timestamp()));
     Some(Certificate { purpose, name: path.display().to_string(), from, until: until? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreplicated_backups_are_read_from_their_note() {
+        let notes = tempfile::tempdir().unwrap();
+        assert!(unreplicated_backups(notes.path()).is_empty());
+        fs::write(notes.path().join(UNREPLICATED), "/a.sql.gz\n\n/b.sql.gz\n").unwrap();
+        assert_eq!(unreplicated_backups(notes.path()), ["/a.sql.gz", "/b.sql.gz"]);
+    }
 }

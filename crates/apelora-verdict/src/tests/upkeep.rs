@@ -43,6 +43,21 @@ fn only_a_daily_backup_that_fails_is_a_risk() {
 }
 
 #[test]
+fn unreplicated_backup_requires_action_and_leaves_servers_protected() {
+    let path = "/var/backups/apelora/unreplicated-20270104T120000Z.sql.gz";
+    let cluster = with(Upkeep { unreplicated_backups: vec![path.to_owned()], ..Upkeep::default() });
+    let status = cluster.verdict();
+    let finding = &status.findings[0];
+    assert_eq!((&*finding.code, finding.needs_person), ("unreplicated_backup", true));
+    assert!(
+        finding.sentence.contains(&format!("{path} on {}.", cluster.workers[0].host.name)),
+        "{finding:?}"
+    );
+    assert!(status.headline.contains("A backup may hold lost commits."), "{}", status.headline);
+    assert!(status.servers.iter().all(|server| server.protected));
+}
+
+#[test]
 fn a_certificate_is_named_a_month_before_its_end_and_calls_nobody_before_acme_renews_it() {
     for (lifetime, left, needs_person) in [
         (365, 32, None),

@@ -166,7 +166,7 @@ fn of_finding(code: FindingCode) -> Check {
         C::TargetFailing | C::NoMessageTarget => {
             Impossible("there is always a target, and it gets every message")
         }
-        C::BackupFailing | C::LastBackup => Impossible("no backup is ever made"),
+        C::BackupFailing | C::UnreplicatedBackup | C::LastBackup => Impossible("no backup is ever made"),
         C::CertificateEnds => Impossible("no certificate has a date"),
         C::DoubtfulSetting => Impossible("no settings file is read"),
         C::Health => Impossible("the BMCs report only identity and power"),
