@@ -3,8 +3,11 @@
 //! [`announce()`] compares the verdict, the holds and the list of targets with the [`Memory`] of what was
 //! last announced. [`choose`] picks a target's next message, and [`after_attempt`] decides when a delivery is tried
 //! again. None does I/O or reads a clock.
+//!
+//! While the database is unavailable, [`OutageMemory`] decides instead, for each host separately.
 
 mod announce;
+mod database_outage;
 mod database_recoveries;
 mod health;
 mod holds;
@@ -18,6 +21,7 @@ mod verdict;
 mod windows;
 
 pub use announce::{Announced, Input, Listener, Memory, Outgoing, announce, may_beat};
+pub use database_outage::{Diagnosis, OutageMemory};
 pub use database_recoveries::Recovery;
 pub use holds::HOLD_BATCH;
 pub use message::{Content, Message, Severity, Topic};

@@ -21,6 +21,12 @@ pub enum Topic {
     /// A person is still needed.
     #[serde(rename = "verdict.reminder")]
     Reminder,
+    /// A host cannot use the database. It is never stored in the outbox, where a 0.3.0 server could not read it.
+    #[serde(rename = "database.unavailable")]
+    DatabaseUnavailable,
+    /// A host can use the database again. It is never stored in the outbox either.
+    #[serde(rename = "database.available")]
+    DatabaseAvailable,
     /// A BMC reports another health.
     #[serde(rename = "health.changed")]
     HealthChanged,
@@ -81,7 +87,9 @@ impl Content {
             Topic::RecoveryFinished => self.recovered.iter().any(|name| name == member) && !has_ended,
             Topic::RecoveryMissed => is_named,
             Topic::AllClear => true,
-            Topic::HealthChanged
+            Topic::DatabaseUnavailable
+            | Topic::DatabaseAvailable
+            | Topic::HealthChanged
             | Topic::HoldsChanged
             | Topic::WindowEnding
             | Topic::TargetAdded

@@ -30,7 +30,7 @@ const URGENT_WAIT: Duration = Duration::from_secs(20);
 /// After this long without the database, the leader's report in it is outdated.
 const STALL: Duration = Duration::from_secs(30);
 /// The time between two reminders.
-const REMINDER_INTERVAL: Duration = Duration::from_secs(4 * 3_600);
+pub(crate) const REMINDER_INTERVAL: Duration = Duration::from_secs(4 * 3_600);
 
 /// What was announced about the verdict. Times are Unix time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -105,9 +105,7 @@ pub(super) fn stall(status: &Status, time: Duration) -> Content {
     let has_lease = status.servers.iter().any(|server| server.network_lease.is_some());
     let valves = "If the servers' network failed, armed servers may have closed their valves and cut off their instances.";
     let lines = [
-        Some(format!(
-            "Apelora could not use its database for {time}, so it watched nothing and sent no message."
-        )),
+        Some(format!("Apelora could not use its database for {time}, so it watched nothing.")),
         has_lease.then(|| valves.to_owned()),
         Some(format!("Another message follows if something stays wrong. Next: `{command}`")),
     ];
