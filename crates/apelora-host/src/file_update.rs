@@ -49,6 +49,11 @@ pub(crate) fn write_public_file(path: &Path, content: &[u8]) -> io::Result<()> {
     Staged::new(path.to_owned(), Access { user: None, group: None, mode: 0o644 }, content, None)?.commit()
 }
 
+/// Replaces or creates a file atomically with mode 0600, whatever is in its place. It follows no symlink.
+pub(crate) fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
+    Staged::new(path.to_owned(), Access { user: None, group: None, mode: 0o600 }, content, None)?.commit()
+}
+
 /// Like [`write_file`], but the content takes the file's place only at [`Staged::commit`], which needs no room on the disk.
 pub(crate) fn stage_file(path: &Path, content: &[u8], group: Option<u32>) -> io::Result<Staged> {
     let (target, old) = match path.canonicalize() {

@@ -47,6 +47,7 @@ mod windows;
 pub use auth::{Role, user_file};
 pub use config::{AuthStrategy, ClockAndIds, KeystoneAuth, ServerConfig, ServerLimits, StartError, TlsFiles};
 pub use gateway::{Gateway, GatewayConfig, ServiceAddress};
+pub use messages::{is_heartbeat, send_directly};
 pub use microversion::{BadVersion, Microversion};
 pub use policy::PolicyFiles;
 pub use server::Server;

@@ -16,6 +16,7 @@ mod human_time;
 mod logging;
 mod long_list;
 mod node_list;
+mod outage_notifier;
 mod output;
 mod prompt;
 mod repair;

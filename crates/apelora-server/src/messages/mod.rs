@@ -18,6 +18,7 @@ use tracing::{info, warn};
 use crate::app::App;
 use crate::error::ApiError;
 pub(crate) use announcer::DOUBT_SECS;
+pub use sender::send_directly;
 pub(crate) use sender::send_test;
 
 /// The pause between two rounds.
@@ -79,7 +80,7 @@ async fn round(
 }
 
 /// Whether the target is a heartbeat URL, which takes no messages.
-pub(crate) fn is_heartbeat(target: &StoredTarget) -> bool {
+pub fn is_heartbeat(target: &StoredTarget) -> bool {
     target.settings.kind == TargetKind::Heartbeat.as_str()
 }
 

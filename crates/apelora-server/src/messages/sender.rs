@@ -10,6 +10,7 @@ use apelora_notify::{
     after_attempt, choose,
 };
 use apelora_store::{AttemptResult, Claim, Delivery, StoreError, StoredTarget};
+use futures_util::future::BoxFuture;
 use secrecy::ExposeSecret as _;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tracing::{error, info, warn};
@@ -25,6 +26,8 @@ const RENEW_AFTER: Duration = ATTEMPT_TIMEOUT.saturating_add(Duration::from_secs
 const GIVE_WAY_AFTER: Duration = Duration::from_secs(30);
 /// How long a test may take. A client waits a minute.
 const TEST_TIMEOUT: Duration = Duration::from_secs(45);
+/// How long an attempt without the database may take. It can delay the server's next start.
+const DIRECT_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Sends the target's messages until none is left or an attempt fails. A heartbeat URL is called once.
 pub(super) async fn deliver(app: Arc<App>, target: StoredTarget) {
@@ -167,11 +170,31 @@ async fn send(
     began_at: Instant,
     max_duration: Duration,
 ) -> Result<String, Failure> {
-    let settings = serde_json::from_str::<NewTarget>(target.settings.secrets.expose_secret()).ok();
-    let destination = settings.and_then(|settings| Destination::new(&settings).ok());
-    let destination = destination.ok_or_else(|| unreadable(FailureKind::Refused, "the target"))?;
+    let destination = destination(target.settings.secrets.expose_secret())?;
     let deadline = began_at + destination.max_duration().min(max_duration);
     destination.send(Attempt { message, now: unix_time(app), host: app.host(), deadline }).await
+}
+
+/// Makes one attempt of at most 45 s without the database. Returns the status of the target's answer.
+///
+/// `settings` is the JSON that the database stores for the target, and `now` is in seconds of Unix time.
+pub fn send_directly<'a>(
+    settings: &'a str,
+    message: &'a Message,
+    host: &'a str,
+    now: i64,
+) -> BoxFuture<'a, Result<String, Failure>> {
+    Box::pin(async move {
+        let destination = destination(settings)?;
+        let deadline = Instant::now() + destination.max_duration().min(DIRECT_TIMEOUT);
+        destination.send(Attempt { message: Some(message), now, host, deadline }).await
+    })
+}
+
+fn destination(settings: &str) -> Result<Destination, Failure> {
+    let settings = serde_json::from_str::<NewTarget>(settings).ok();
+    let destination = settings.and_then(|settings| Destination::new(&settings).ok());
+    destination.ok_or_else(|| unreadable(FailureKind::Refused, "the target"))
 }
 
 fn unreadable(kind: FailureKind, subject: &str) -> Failure {

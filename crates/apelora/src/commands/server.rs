@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use apelora_fencing::upkeep::Purpose;
 use apelora_server::{ClockAndIds, Server, ServerConfig};
-use apelora_store::{BackfillProgress, Store, StoreConfig};
+use apelora_store::{BackfillProgress, Store, StoreConfig, StoreError};
 
 use super::db::{BACKFILL_BATCH, ProgressThrottle};
 use crate::cli::ConfigArgs;
 use crate::command_error::CommandError;
 use crate::config::{EnvVars, Installation, Provenance, ServerOptions};
+use crate::outage_notifier::{self, OutageNotifier};
 use crate::{cleanup, filesystem, logging, repair, signals, system, systemd};
 
 pub(super) fn run(args: ConfigArgs<ServerOptions>, environment: EnvVars) -> Result<(), CommandError> {
@@ -32,7 +33,15 @@ async fn serve(
 ) -> Result<(), CommandError> {
     let stop = signals::shutdown_signal()?;
     let host = config.database.host.unwrap_or_else(system::host_name);
-    let store = Store::connect(&StoreConfig::new(config.database.database_url)).await?;
+    tokio::pin!(stop);
+    let notifier = OutageNotifier::load(&installation, &host, &config.database.database_url);
+    let store = match Store::connect(&StoreConfig::new(config.database.database_url)).await {
+        Ok(store) => store,
+        Err(error) => {
+            notify_failed_start(notifier, &error.to_string(), stop).await;
+            return Err(error.into());
+        }
+    };
     let certificate = config.tls.as_ref().map(|tls| (Purpose::Https, tls.cert.clone()));
     let http = ServerConfig {
         upkeep: Some(crate::local::upkeep::watch(installation.clone(), certificate)),
@@ -55,24 +64,27 @@ async fn serve(
         ..ServerConfig::new(config.server.listen, host.as_str())
     };
     let server = bind(http, store.clone()).await?;
-    tokio::pin!(stop);
     // The socket is bound, but requests are served only after any due backfill. Otherwise clients could see
     // maintenance flags that contradict the entries.
     let prepared = async {
         if store.record_pin(config.server.pin_max_microversion.is_some()).await? {
             backfill(&store, &host).await?;
         }
-        Ok::<_, CommandError>(())
+        Ok::<_, StoreError>(())
     };
     // The backfill may take long. It can be interrupted at any time, and the next start continues it.
     tokio::select! {
-        result = prepared => result?,
+        result = prepared => if let Err(error) = result {
+            notify_failed_start(notifier, &outage_notifier::cause(&error), stop).await;
+            return Err(error.into());
+        },
         () = &mut stop => {
             close_store(&store).await;
             return Ok(());
         }
     }
     let mut tasks = cleanup::start(&store, &config.server, system::now);
+    tasks.spawn(notifier.run(store.clone()));
     if store.is_adopted() {
         tasks.spawn(repair::complete_deletions(store.clone(), host.clone()));
     }
@@ -85,6 +97,14 @@ async fn serve(
     drop(tasks);
     close_store(&store).await;
     Ok(())
+}
+
+/// Sends any due notification about the database before the server exits, unless `stop` completes first.
+async fn notify_failed_start(mut notifier: OutageNotifier, cause: &str, stop: impl Future<Output = ()>) {
+    tokio::select! {
+        () = notifier.start_failed(cause) => {}
+        () = stop => {}
+    }
 }
 
 /// How long shutdown waits for running requests and tasks to release their database connections.
@@ -101,7 +121,7 @@ pub(super) async fn close_store(store: &Store) {
 }
 
 /// Runs the backfill and logs its progress.
-async fn backfill(store: &Store, host: &str) -> Result<(), CommandError> {
+async fn backfill(store: &Store, host: &str) -> Result<(), StoreError> {
     let mut throttle = ProgressThrottle::default();
     let mut log_progress = |progress: BackfillProgress| {
         if throttle.should_report(progress) {

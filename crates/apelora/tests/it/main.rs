@@ -35,6 +35,7 @@ mod move_back;
 mod network_lease;
 mod nights;
 mod nodes;
+mod outage_notifications;
 mod policy;
 mod report;
 mod running;

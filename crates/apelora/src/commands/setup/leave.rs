@@ -8,6 +8,7 @@ use crate::command_error::CommandError;
 use crate::commands::network_lease::advice;
 use crate::config::EnvVars;
 use crate::local::files::Files;
+use crate::local::notification_files::NotificationFile;
 use crate::local::programs::{self, AGENT, GALERA, SERVER, WORKER, command, systemctl};
 use crate::local::snapshot::GALERA_CONFIG;
 use crate::output::{Format, print, print_message};
@@ -49,6 +50,7 @@ pub(in crate::commands) fn leave(
 
 pub(super) fn end_services(files: &Files) -> Result<(), CommandError> {
     systemctl(&["disable", "--now", AGENT, WORKER, SERVER])?;
+    NotificationFile::remove_all(&files.installation)?;
     let state = State(files);
     if !state.has_left() {
         // A restore that was killed at its very end leaves them. The next one must not have the same key trusted.
