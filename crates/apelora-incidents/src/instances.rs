@@ -8,6 +8,7 @@ use apelora_fencing::outage::{InstanceDowntime, InstanceEnd, UnixTime};
 use apelora_fencing::recovery::RestartStep;
 
 use crate::clock::{iso, parse};
+use crate::cluster::merge_downtimes;
 use crate::failure::Failure;
 
 /// The audit action of a restart that has ended.
@@ -67,7 +68,10 @@ fn lower_first(sentence: &str) -> String {
 /// Describes the instances that went down, and those that were only moved. The longest downtime comes first.
 pub(crate) fn describe(failure: &Failure, rows: &[AuditRow], now: UnixTime) -> Vec<IncidentInstance> {
     let mut instances = match &failure.cluster {
-        Some(cluster) => cluster.parts.iter().flat_map(|part| of_member(part, &[], now)).collect(),
+        Some(cluster) => merge_downtimes(cluster.parts.iter())
+            .iter()
+            .map(|(part, downtime)| with_downtime(part, downtime, None, now))
+            .collect(),
         None => of_member(failure, rows, now),
     };
     instances.sort_by_key(|it| (Reverse(it.downtime_secs), it.project.clone(), it.name.clone()));

@@ -309,6 +309,7 @@ fn each_outage_of_the_cluster_is_one_incident_with_its_valves() {
         let server = part.server.as_mut().unwrap();
         (server.is_found_later, server.valve) =
             (true, Some(ClosedValve { from: from + 40, until: from + 60 }));
+        part.instances[0].name = format!("web-{member}");
         part.instances[0].end = Some((from + 60, InstanceEnd::Runs(member.into())));
         part
     };
@@ -339,4 +340,32 @@ fn each_outage_of_the_cluster_is_one_incident_with_its_valves() {
     assert_eq!(second.incident.members, ["s1", "s3"]);
     assert!(second.incident.sentence.contains("s3 is still away.") && second.notes[1].contains(&dark.id()));
     assert!(plain.incident.sentence.ends_with("is not known.") && plain.incident.instances_down.is_none());
+}
+
+#[test]
+fn cluster_incident_counts_each_instance_once() {
+    let mut isolated = outage(T, Some(T + 60), Cause::Unplanned);
+    let server = isolated.server.as_mut().unwrap();
+    (server.is_found_later, server.valve) = (true, Some(ClosedValve { from: T + 40, until: T + 60 }));
+    isolated.instances[0].end = Some((T + 60, InstanceEnd::Runs("s3".into())));
+    isolated.instances.push(InstanceDowntime { project: "shop".into(), ..isolated.instances[0].clone() });
+    let incident = |parts: &[&Outage]| {
+        let cluster = ClusterOutage { from: T, until: Some(T + 70), is_observed: true };
+        let parts = failures(parts.iter().copied().cloned().collect(), Vec::new());
+        let all = with_cluster_outages(parts, &[cluster]);
+        detail(all.iter().find(|it| it.cluster.is_some()).unwrap(), &[], Vec::new(), T + 200)
+    };
+
+    // s3 crashes just after the network is back, and default/web fails over to s1.
+    let mut crashed = outage(T + 65, None, Cause::Unplanned);
+    let found = incident(&[&isolated, &crashed]);
+    assert_eq!((found.incident.instances_down, found.incident.longest_downtime_secs), (Some(2), Some(125)));
+    assert!(found.incident.sentence.contains(" 2 instances were down"), "{}", found.incident.sentence);
+    let rows = found.instances.iter().map(|it| (&*it.project, it.downtime_secs, it.moved_to.as_deref()));
+    assert_eq!(Vec::from_iter(rows), [("default", Some(125), Some("s1")), ("shop", Some(60), None)]);
+
+    crashed.instances[0].end = None;
+    let found = incident(&[&isolated, &crashed]);
+    let rows = found.instances.iter().map(|it| (it.is_down, it.downtime_secs));
+    assert_eq!(Vec::from_iter(rows), [(true, Some(200)), (false, Some(60))]);
 }
