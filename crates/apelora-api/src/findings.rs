@@ -130,6 +130,9 @@ findings! {
     UnmanagedNic, AtRisk, Never, Some(("Guide: unmanaged NICs", "recovery#unmanaged-nics")),
         "Only a NIC that Incus does not manage keeps an instance from restarting elsewhere.",
         "Set its cluster.evacuate to migrate if every server has the NIC's parent, or else to stop.";
+    IncusQuorum, AtRisk, Within(60), QUORUM, "Incus would lose the quorum of its voters with a server.",
+        "Make at least three members eligible as voters: remove the role database-client, or on LXD add the role \
+         control-plane.";
     OnlyOvnDatabase, AtRisk, Never, SERVICES, "One server holds the only OVN database.",
         "Replicate it on three hosts, and name them all in network.ovn.northbound_connection. If no network uses \
          OVN, unset that.";
@@ -256,6 +259,7 @@ const STORAGE_LEASES: Link = Some(("Storage leases", "storage-leases"));
 const WHAT_RESTARTS: Link = Some(("What restarts", "recovery#what-restarts"));
 const PLACEMENT: Link = Some(("Where instances go", "recovery#where-instances-go"));
 const SERVICES: Link = Some(("Guide: OVN and LINSTOR", "recovery#ovn-and-linstor"));
+const QUORUM: Link = Some(("Guide: quorum", "status#quorum"));
 const RESTARTS_WAIT: Link = Some(("When restarts wait", "recovery#when-restarts-wait"));
 
 impl FindingKind {

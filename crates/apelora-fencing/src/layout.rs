@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::cluster_view::is_minority;
 use crate::{MemberName, OpenEnum};
 
 /// The weak points that the leader has found in the cluster's settings.
@@ -14,6 +15,27 @@ pub struct Layout {
     pub sole_services: Vec<(OpenEnum<Service>, MemberName)>,
     /// The instances that only unmanaged NICs tie to their members, grouped by the change that frees them.
     pub nic_ties: Vec<NicTie>,
+    /// The voters of the cluster's own database; `None` if the member list names none, or the leader is older.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub incus_quorum: Option<Quorum>,
+}
+
+/// The voters of a Raft database, which is available while more than half of them are up.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Quorum {
+    /// The members that vote.
+    pub voters: BTreeSet<MemberName>,
+    /// The members that can be promoted to voters. A promotion needs quorum, so they do not count towards it.
+    pub candidates: BTreeSet<MemberName>,
+}
+
+impl Quorum {
+    /// Whether the database has quorum if exactly the members that `is_up` accepts are up.
+    pub fn holds(&self, is_up: impl Fn(&MemberName) -> bool) -> bool {
+        let down = self.voters.iter().filter(|voter| !is_up(voter)).count();
+        is_minority(down, self.voters.len())
+    }
 }
 
 /// A service that the start of an instance needs.

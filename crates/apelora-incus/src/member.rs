@@ -8,6 +8,9 @@ use crate::envelope::parse_object;
 use crate::error::{Problem, invalid_answer};
 use crate::strict_json::{JsonObject, nullable_list};
 
+/// The number of members with the role `control-plane` from which LXD enforces that role.
+const MIN_CONTROL_PLANE: usize = 3;
+
 /// A member in the member list.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Member {
@@ -102,6 +105,29 @@ impl Member {
     #[must_use]
     pub fn is_database_leader(&self) -> bool {
         self.roles.iter().any(|role| role == "database-leader")
+    }
+
+    /// Whether this member votes in the cluster database.
+    ///
+    /// LXD 6 lists a voter as `database-voter`, and its leader only as `database-leader`. The field
+    /// [`database`](Self::database) is no substitute, because it is also true for a stand-by.
+    #[must_use]
+    pub fn is_voter(&self) -> bool {
+        self.is_database_leader() || self.has_role("database") || self.has_role("database-voter")
+    }
+
+    /// Whether this member may be promoted to voter in the cluster of `members`.
+    ///
+    /// Incus never promotes a `database-client`. Once three members have the role `control-plane`, LXD promotes only those.
+    #[must_use]
+    pub fn is_eligible_voter(&self, members: &[Self]) -> bool {
+        let is_control_plane = |member: &Self| member.has_role("control-plane");
+        let is_restricted = members.iter().filter(|it| is_control_plane(it)).count() >= MIN_CONTROL_PLANE;
+        !self.has_role("database-client") && (is_control_plane(self) || !is_restricted)
+    }
+
+    fn has_role(&self, role: &str) -> bool {
+        self.roles.iter().any(|own| own == role)
     }
 
     /// The last heartbeat of an Offline member.

@@ -147,6 +147,11 @@ impl<'a> Server<'a> {
             && !self.is_off()
     }
 
+    /// Whether the member's services are up. An evacuated member counts while it answers.
+    pub(crate) fn is_up(&self) -> bool {
+        self.runs() || self.condition.state == MemberState::Evacuated
+    }
+
     /// Whether the member is proven off.
     pub(crate) fn is_off(&self) -> bool {
         matches!(self.condition.state, MemberState::ProvenOff | MemberState::RestartingElsewhere)

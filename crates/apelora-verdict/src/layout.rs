@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 
 use apelora_api::{Finding, FindingCode as Code};
-use apelora_fencing::condition::MemberState;
 use apelora_fencing::foreign_text::{quotable, shell_quote};
 use apelora_fencing::layout::{Layout, NicTie};
 use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::restart_plan::StayReason;
 use apelora_fencing::{MemberName, Product};
 
-use crate::facts::{CurrentPass, Facts, Server};
+use crate::facts::{CurrentPass, Facts};
 use crate::findings::finding;
 use crate::instances::Placed;
 use crate::protection::Cause;
@@ -34,8 +33,7 @@ pub(crate) fn causes(
     member: &MemberName,
     placed: &[Placed<'_>],
 ) -> Vec<Cause> {
-    let is_up = |it: &Server<'_>| it.runs() || it.condition.state == MemberState::Evacuated;
-    let has_failed = |name| facts.members().any(|it| it.name == name && !is_up(it));
+    let has_failed = |name| facts.members().any(|it| it.name == name && !it.is_up());
     let lost = layout.sole_services.iter().filter(|(_, holder)| holder == member || has_failed(holder));
     let services = lost.map(|(service, holder)| {
         service.known().map_or(Cause::OtherVersion, |service| Cause::SoleService(service, holder.clone()))

@@ -20,6 +20,7 @@ mod layout;
 mod missing_view;
 mod notes;
 mod protection;
+mod quorum;
 mod succession;
 mod text;
 mod upkeep;

@@ -12,13 +12,14 @@ use apelora_fencing::proof_kind::NetworkLeaseRule;
 use apelora_fencing::reason::ReasonKind;
 use apelora_fencing::restart_plan::StayReason;
 use apelora_fencing::status::MapCondition;
-use apelora_fencing::{MemberName, ProofKind, ReasonCode, Way};
+use apelora_fencing::{MemberName, Product, ProofKind, ReasonCode, Way};
 use apelora_lease::roster::peers_for_proof;
 
 use crate::bmc_maps::ALIGN_COMMAND;
 use crate::facts::{CurrentPass, Facts, Server};
 use crate::findings::{Draft, finding};
 use crate::instances::Placed;
+use crate::quorum::{self, Shortage};
 use crate::succession::{self, LocatedWorker};
 use crate::text::{Names, group};
 use crate::{hosts, layout, valves, ways};
@@ -69,6 +70,8 @@ pub(crate) enum Cause {
     UnmanagedNic(Names),
     /// The named member, which is this one or has failed, holds a service that starts need.
     SoleService(Service, MemberName),
+    /// The cluster's own database would lose quorum without it.
+    IncusQuorum(Product, Shortage),
 }
 
 /// Whether and how a member is protected.
@@ -132,6 +135,7 @@ pub(crate) fn causes<'a>(facts: &Facts<'a>, leading: &CurrentPass<'_>, placed: &
         _ => {
             let mut protection = of_running_server(server, leader.as_ref(), &workers, placed, witnesses);
             protection.causes.extend(layout::causes(facts, leading.layout, server.name, placed));
+            protection.causes.extend(quorum::causes(facts, leading.layout, server.name, &protection.causes));
             protection
         }
     };
@@ -321,6 +325,9 @@ impl Cause {
             Self::SoleService(Service::LinstorController, holder) => {
                 return format!("a start needs the only LINSTOR controller, which is on {holder}");
             }
+            Self::IncusQuorum(product, _) => {
+                return format!("{} would lose quorum without it", product.name());
+            }
             Self::BarPaused => "its network lease could not be used a moment ago",
             Self::SuccessorLacksAgents(worker) => {
                 return format!("worker {worker} could lead, and too few lease agents answer it");
@@ -346,6 +353,7 @@ impl Cause {
             Self::DryRun | Self::NotEnabled => return Some(FindingKind::refusal(ReasonCode::DryRun)),
             Self::SoleService(Service::OvnDatabase, _) => Code::OnlyOvnDatabase,
             Self::SoleService(Service::LinstorController, _) => Code::OnlyLinstorController,
+            Self::IncusQuorum(..) => Code::IncusQuorum,
             Self::OnlyWorker => Code::OnlyWorker,
             Self::Database => Code::OnlyDatabase,
             Self::SuccessorLacksBmc(_) => Code::SuccessorLacksBmc,
@@ -418,6 +426,17 @@ impl Cause {
                 );
                 Remedy::Person(text, show())
             }
+            Self::IncusQuorum(product, Shortage::Configured) => {
+                person(usual, Some(format!("{} cluster list", product.command())))
+            }
+            Self::IncusQuorum(product, Shortage::Promotion) => Remedy::None(format!(
+                "That ends when {} has promoted another member to voter.",
+                product.name()
+            )),
+            Self::IncusQuorum(_, Shortage::Down(down)) => Remedy::None(format!(
+                "No other member can take over as voter while {down} {} down.",
+                down.is()
+            )),
             Self::SuccessorLacksAgents(_) if context.is_unsettled() => Remedy::None(WHEN_BACK.to_owned()),
             Self::SuccessorLacksAgents(_) => person(usual, Some(valves::SHOW.to_owned())),
             Self::LeaderChanges

@@ -6,6 +6,7 @@ mod layout;
 mod locks;
 mod lxd;
 mod network_lease;
+mod quorum;
 mod upkeep;
 
 use apelora_fencing::cluster_view::ListedStatus;
@@ -45,7 +46,7 @@ struct Cluster {
     is_after_gap: bool,
 }
 
-static NO_LAYOUT: Layout = Layout { sole_services: Vec::new(), nic_ties: Vec::new() };
+static NO_LAYOUT: Layout = Layout { sole_services: Vec::new(), nic_ties: Vec::new(), incus_quorum: None };
 
 const NAMES: [&str; 4] = ["s1", "s2", "s3", "s4"];
 

@@ -11,6 +11,7 @@ use apelora_fencing::cluster_view::{
     SecondView, ViewError,
 };
 use apelora_fencing::ids::ClusterId;
+use apelora_fencing::layout::Quorum;
 use apelora_fencing::{BootTime, MemberName, Product};
 use apelora_incus::{HealingSetting, IncusError, Member, ServerInfo};
 
@@ -96,6 +97,14 @@ pub(crate) fn from_incus(
         _ => None,
     };
     ClusterView::new(requested_at, answer.server.name.as_str().into(), leader, members)
+}
+
+/// Returns the voters of the cluster database and their possible replacements; `None` if `members` has no voter.
+pub(crate) fn quorum(members: &[Member]) -> Option<Quorum> {
+    let name = |member: &Member| MemberName::from(member.name.as_str());
+    let voters: BTreeSet<_> = members.iter().filter(|it| it.is_voter()).map(name).collect();
+    let candidates = members.iter().filter(|it| !it.is_voter() && it.is_eligible_voter(members));
+    (!voters.is_empty()).then(|| Quorum { voters, candidates: candidates.map(name).collect() })
 }
 
 /// The program that has answered as `server`.

@@ -201,3 +201,31 @@ fn silence_gets_plain_words_and_other_causes_stay() {
         assert!(describe_errors(&[error("a", late()), cause]).starts_with(&whole), "{whole}");
     }
 }
+
+#[test]
+fn voters_and_candidates_follow_the_roles_of_incus_and_lxd() {
+    let describe = |roles: &[&str]| {
+        let listed = |(roles, n): (&&str, u8)| {
+            member(&format!("s{n}"), "Online", &Vec::from_iter(roles.split_whitespace()), "")
+        };
+        let Quorum { voters, candidates } = quorum(&Vec::from_iter(roles.iter().zip(1..).map(listed)))?;
+        let join =
+            |names: &BTreeSet<MemberName>| Vec::from_iter(names.iter().map(MemberName::as_str)).join(" ");
+        Some(format!("{}; {}", join(&voters), join(&candidates)))
+    };
+    let (leader, voter) = ("database-leader control-plane", "database-voter control-plane");
+    for (roles, expected) in [
+        (
+            &["database-leader database", "database", "database", "database-standby", ""][..],
+            "s1 s2 s3; s4 s5",
+        ),
+        (&["database-leader database", "database", "database-client"], "s1 s2; "),
+        // It votes until Incus has demoted it.
+        (&["database-leader database", "database", "database database-client"], "s1 s2 s3; "),
+        (&[leader, voter, voter, "control-plane", ""], "s1 s2 s3; s4"),
+        (&[leader, voter, "database-voter", "database-standby", ""], "s1 s2 s3; s4 s5"),
+    ] {
+        assert_eq!(describe(roles).as_deref(), Some(expected), "{roles:?}");
+    }
+    assert_eq!(describe(&["", "ovn-chassis"]), None);
+}

@@ -8,7 +8,7 @@ use std::time::Duration;
 use apelora_fencing::cluster_view::MemberReport;
 use apelora_fencing::cluster_view::{ClusterView, NewConnection, ViewError};
 use apelora_fencing::ids::ClusterId;
-use apelora_fencing::layout::Layout;
+use apelora_fencing::layout::{Layout, Quorum};
 use apelora_fencing::{BootTime, Clock, MemberName};
 use apelora_http::{Dial, Endpoint, Network};
 use apelora_incus::{Client, IncusError, View};
@@ -121,6 +121,8 @@ struct EndpointTable {
     socket_member: Option<MemberName>,
     /// The members of the latest list, with their IP addresses.
     members: Vec<(MemberName, Option<IpAddr>)>,
+    /// The voters of the latest list.
+    quorum: Option<Quorum>,
 }
 
 /// The answers to one round of requests for the member list.
@@ -208,6 +210,7 @@ impl IncusCluster {
         if let Some(list) = lists.first() {
             self.prober.record_list(list);
             self.discover_endpoints(list);
+            lock(&self.table).quorum = cluster_view::quorum(&list.members);
         }
         errors.extend(strangers);
         self.log_silence(lists.is_empty().then_some(errors.as_slice()));
@@ -406,9 +409,10 @@ impl ClusterSource for IncusCluster {
             let mut found = table.members.iter().filter(|(_, listed)| *listed == Some(address));
             found.next().filter(|_| found.next().is_none()).map(|(name, _)| name.clone())
         };
-        self.catalog.layout(&self.member_names(), |host| {
+        let layout = self.catalog.layout(&self.member_names(), |host| {
             host.parse().map_or_else(|_| self.member_at(host), listed_at)
-        })
+        });
+        Layout { incus_quorum: lock(&self.table).quorum.clone(), ..layout }
     }
 
     fn set_lease_on(&self, is_on: bool) {

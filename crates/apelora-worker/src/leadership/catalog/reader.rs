@@ -135,7 +135,11 @@ impl SharedCatalog {
         let sole = |(service, hosts): (Service, Vec<String>)| {
             Some((OpenEnum::Known(service), sole_holder(hosts.iter().map(|host| member_at(host)))?))
         };
-        Layout { sole_services: services.into_iter().filter_map(sole).collect(), nic_ties }
+        Layout {
+            sole_services: services.into_iter().filter_map(sole).collect(),
+            nic_ties,
+            ..Layout::default()
+        }
     }
 
     /// Returns what has been read so far.

@@ -135,3 +135,14 @@ async fn a_service_is_sole_only_if_all_its_addresses_are_those_of_one_member() {
         assert_eq!(lab.harness.status().layout.sole_services, expected, "{value}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn published_voters_follow_a_promotion() {
+    let lab = RecoveryHarness::new(&[container("web")]).await;
+    let _worker = lab.start_settled_worker().await;
+    let voters = || Vec::from_iter(lab.harness.status().layout.incus_quorum.unwrap().voters);
+    assert_eq!(voters(), ["s1", "s2", "s3"].map(Into::into));
+    lab.fence("s3").await;
+    wait_secs(30).await;
+    assert_eq!(voters(), ["s1", "s2", "s4"].map(Into::into));
+}

@@ -149,6 +149,7 @@ fn of_finding(code: FindingCode) -> Check {
         }
         C::OtherVersion => Impossible("the report and the verdict come from the same program"),
         C::UnmanagedNic => Impossible("the instances have no NICs"),
+        C::IncusQuorum => Impossible("the member list has no voter roles"),
         C::OnlyOvnDatabase | C::OnlyLinstorController => {
             Impossible("the cluster has neither OVN nor LINSTOR")
         }

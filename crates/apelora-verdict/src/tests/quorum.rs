@@ -1,0 +1,88 @@
+//! Tests the findings about the quorum of replicated databases.
+
+use apelora_fencing::layout::Quorum;
+
+use super::*;
+
+fn quorum(voters: &[&str], candidates: &[&str]) -> Quorum {
+    let names = |all: &[&str]| all.iter().map(|name| (*name).into()).collect();
+    Quorum { voters: names(voters), candidates: names(candidates) }
+}
+
+/// Five servers, so that the guards allow a second failure.
+fn five_servers(layout: Layout) -> Cluster {
+    let mut cluster = Cluster { layout, ..Cluster::new() };
+    cluster.members.push(member("s5"));
+    cluster
+}
+
+fn with_voters(voters: &[&str], candidates: &[&str]) -> Cluster {
+    five_servers(Layout { incus_quorum: Some(quorum(voters, candidates)), ..Layout::default() })
+}
+
+impl Cluster {
+    fn set_state(&mut self, name: &str, listed: &'static str, state: MemberState) {
+        let member = self.member(name);
+        (member.listed, member.status.condition) = (Some(listed), condition(state, false));
+    }
+
+    /// Returns the members of the finding `code`, whether it requires action, and its text.
+    fn finding(&self, code: &str) -> Option<(String, bool, String)> {
+        let found = self.verdict().findings.into_iter().find(|it| it.code == code)?;
+        Some((found.members.join(","), found.needs_person, found.sentence))
+    }
+
+    #[track_caller]
+    fn assert_finding(&self, code: &str, members: &str, needs_person: bool, text: &str) {
+        let found = self.finding(code).expect(code);
+        assert_eq!((&*found.0, found.1), (members, needs_person), "{}", found.2);
+        assert!(found.2.contains(text), "{}", found.2);
+    }
+}
+
+#[test]
+fn three_voters_survive_one_failure() {
+    assert_eq!(with_voters(&["s1", "s2", "s3"], &[]).verdict().protected, 5);
+}
+
+#[test]
+fn one_or_two_voters_are_unprotected() {
+    let mut cluster = with_voters(&["s1", "s2"], &[]);
+    cluster.assert(1, true, "3 of 5 servers are protected.");
+    cluster.assert_finding("incus_quorum", "s1,s2", true, "Incus would lose quorum without it");
+    cluster.product = Product::Lxd;
+    assert_eq!(cluster.verdict().findings[0].command.as_deref(), Some("lxc cluster list"));
+    with_voters(&["s1"], &["s2"]).assert_finding("incus_quorum", "s1", true, "database-client");
+}
+
+#[test]
+fn remaining_voters_are_unprotected_until_a_failed_one_is_replaced() {
+    for (voters, candidates, text) in [
+        (&["s1", "s2", "s3"][..], &[][..], "while s3 is down"),
+        (&["s1", "s2"], &["s3"], "while s3 is down"),
+        (&["s1", "s2", "s3"], &["s4"], "when Incus has promoted"),
+    ] {
+        let mut cluster = with_voters(voters, candidates);
+        cluster.set_state("s3", "Offline", MemberState::ProvenOff);
+        cluster.assert_finding("incus_quorum", "s1,s2", false, text);
+        assert_eq!(cluster.verdict().protected, 2);
+        cluster.layout.incus_quorum = Some(quorum(&["s1", "s2", "s4"], &["s3"]));
+        assert_eq!(cluster.verdict().protected, 4);
+    }
+}
+
+#[test]
+fn evacuated_voter_counts_while_it_answers() {
+    let mut cluster = with_voters(&["s1", "s2", "s3"], &[]);
+    cluster.set_state("s3", "Evacuated", MemberState::Evacuated);
+    assert_eq!(cluster.finding("incus_quorum"), None);
+    cluster.set_state("s3", "Evacuated", MemberState::Silent);
+    cluster.assert_finding("incus_quorum", "s1,s2", false, "while s3 is down");
+}
+
+#[test]
+fn not_minority_is_not_repeated_as_lost_quorum() {
+    let mut cluster = with_voters(&["s1", "s2", "s3"], &[]);
+    cluster.fail("s3", MemberState::ProvenOff, false);
+    assert_eq!(cluster.finding("incus_quorum"), None);
+}
