@@ -136,6 +136,8 @@ findings! {
     OnlyOvnDatabase, AtRisk, Never, SERVICES, "One server holds the only OVN database.",
         "Replicate it on three hosts, and name them all in network.ovn.northbound_connection. If no network uses \
          OVN, unset that.";
+    OvnQuorum, AtRisk, Never, SERVICES, "The OVN database would have no quorum after a server's failure.",
+        "Run the OVN database on three hosts, and name them all in network.ovn.northbound_connection.";
     OnlyLinstorController, AtRisk, Never, SERVICES, "One server holds the only LINSTOR controller.",
         "Move it out of the cluster or let it fail over, and put its new address into \
          storage.linstor.controller_connection.";

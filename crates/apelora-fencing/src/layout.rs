@@ -18,6 +18,9 @@ pub struct Layout {
     /// The voters of the cluster's own database; `None` if the member list names none, or the leader is older.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incus_quorum: Option<Quorum>,
+    /// The hosts of OVN's northbound database, if it has several and one of them is a member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ovn_quorum: Option<Quorum>,
 }
 
 /// The voters of a Raft database, which is available while more than half of them are up.
@@ -26,15 +29,30 @@ pub struct Layout {
 pub struct Quorum {
     /// The members that vote.
     pub voters: BTreeSet<MemberName>,
+    /// The number of voters outside the cluster. They are assumed to be up.
+    pub external_voters: usize,
     /// The members that can be promoted to voters. A promotion needs quorum, so they do not count towards it.
     pub candidates: BTreeSet<MemberName>,
 }
 
 impl Quorum {
+    /// Takes each distinct host of `hosts` as one voter. `member_at` finds the member that a host is.
+    ///
+    /// Returns `None` unless there are several voters, of which at least one is a member.
+    pub fn of_hosts(hosts: &[String], member_at: impl Fn(&str) -> Option<MemberName>) -> Option<Self> {
+        let voters: BTreeSet<_> = hosts.iter().filter_map(|host| member_at(host)).collect();
+        let external: BTreeSet<_> = hosts.iter().filter(|host| member_at(host).is_none()).collect();
+        (!voters.is_empty() && voters.len() + external.len() > 1).then(|| Self {
+            voters,
+            external_voters: external.len(),
+            candidates: BTreeSet::new(),
+        })
+    }
+
     /// Whether the database has quorum if exactly the members that `is_up` accepts are up.
     pub fn holds(&self, is_up: impl Fn(&MemberName) -> bool) -> bool {
         let down = self.voters.iter().filter(|voter| !is_up(voter)).count();
-        is_minority(down, self.voters.len())
+        is_minority(down, self.voters.len() + self.external_voters)
     }
 }
 

@@ -72,6 +72,8 @@ pub(crate) enum Cause {
     SoleService(Service, MemberName),
     /// The cluster's own database would lose quorum without it.
     IncusQuorum(Product, Shortage),
+    /// OVN's northbound database would lose quorum without it, or has lost quorum already.
+    OvnQuorum(Shortage),
 }
 
 /// Whether and how a member is protected.
@@ -328,6 +330,7 @@ impl Cause {
             Self::IncusQuorum(product, _) => {
                 return format!("{} would lose quorum without it", product.name());
             }
+            Self::OvnQuorum(_) => "the OVN database would have no quorum after its failure",
             Self::BarPaused => "its network lease could not be used a moment ago",
             Self::SuccessorLacksAgents(worker) => {
                 return format!("worker {worker} could lead, and too few lease agents answer it");
@@ -354,6 +357,7 @@ impl Cause {
             Self::SoleService(Service::OvnDatabase, _) => Code::OnlyOvnDatabase,
             Self::SoleService(Service::LinstorController, _) => Code::OnlyLinstorController,
             Self::IncusQuorum(..) => Code::IncusQuorum,
+            Self::OvnQuorum(_) => Code::OvnQuorum,
             Self::OnlyWorker => Code::OnlyWorker,
             Self::Database => Code::OnlyDatabase,
             Self::SuccessorLacksBmc(_) => Code::SuccessorLacksBmc,
@@ -437,6 +441,10 @@ impl Cause {
                 "No other member can take over as voter while {down} {} down.",
                 down.is()
             )),
+            Self::OvnQuorum(Shortage::Down(down)) => {
+                Remedy::None(format!("That lasts while {down} {} down.", down.is()))
+            }
+            Self::OvnQuorum(_) => person(usual, None),
             Self::SuccessorLacksAgents(_) if context.is_unsettled() => Remedy::None(WHEN_BACK.to_owned()),
             Self::SuccessorLacksAgents(_) => person(usual, Some(valves::SHOW.to_owned())),
             Self::LeaderChanges

@@ -27,7 +27,17 @@ pub(crate) fn causes(facts: &Facts<'_>, layout: &Layout, member: &MemberName, kn
     let is_reported = known.contains(&Cause::Refused(ReasonCode::NotMinority));
     let incus = layout.incus_quorum.as_ref().filter(|it| !is_reported && it.voters.contains(member));
     let incus = incus.and_then(|quorum| shortage(facts, quorum, member));
-    incus.map(|shortage| Cause::IncusQuorum(facts.product(), shortage)).into_iter().collect()
+    let incus = incus.map(|shortage| Cause::IncusQuorum(facts.product(), shortage));
+    let ovn = layout.ovn_quorum.as_ref().and_then(|quorum| {
+        let is_lost = !quorum.holds(|voter| is_up(facts, voter));
+        let shortage = if is_lost {
+            Shortage::Down(quorum.voters.iter().filter(|voter| !is_up(facts, voter)).collect())
+        } else {
+            shortage(facts, quorum, member).filter(|it| !is_reported || *it == Shortage::Configured)?
+        };
+        Some(Cause::OvnQuorum(shortage))
+    });
+    incus.into_iter().chain(ovn).collect()
 }
 
 fn is_up(facts: &Facts<'_>, member: &MemberName) -> bool {
@@ -43,7 +53,7 @@ fn shortage(facts: &Facts<'_>, quorum: &Quorum, member: &MemberName) -> Option<S
         quorum.voters.union(&quorum.candidates).partition(|it| is_up(facts, it));
     let can_promote = up.len() >= SAFE_VOTERS && up.iter().any(|it| quorum.candidates.contains(*it));
     Some(match () {
-        () if up.len() + down.len() < SAFE_VOTERS => Shortage::Configured,
+        () if up.len() + down.len() + quorum.external_voters < SAFE_VOTERS => Shortage::Configured,
         () if can_promote => Shortage::Promotion,
         () => Shortage::Down(down.into_iter().collect()),
     })

@@ -46,7 +46,8 @@ struct Cluster {
     is_after_gap: bool,
 }
 
-static NO_LAYOUT: Layout = Layout { sole_services: Vec::new(), nic_ties: Vec::new(), incus_quorum: None };
+static NO_LAYOUT: Layout =
+    Layout { sole_services: Vec::new(), nic_ties: Vec::new(), incus_quorum: None, ovn_quorum: None };
 
 const NAMES: [&str; 4] = ["s1", "s2", "s3", "s4"];
 

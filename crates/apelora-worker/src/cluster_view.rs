@@ -104,7 +104,11 @@ pub(crate) fn quorum(members: &[Member]) -> Option<Quorum> {
     let name = |member: &Member| MemberName::from(member.name.as_str());
     let voters: BTreeSet<_> = members.iter().filter(|it| it.is_voter()).map(name).collect();
     let candidates = members.iter().filter(|it| !it.is_voter() && it.is_eligible_voter(members));
-    (!voters.is_empty()).then(|| Quorum { voters, candidates: candidates.map(name).collect() })
+    (!voters.is_empty()).then(|| Quorum {
+        voters,
+        external_voters: 0,
+        candidates: candidates.map(name).collect(),
+    })
 }
 
 /// The program that has answered as `server`.

@@ -6,7 +6,7 @@ use super::*;
 
 fn quorum(voters: &[&str], candidates: &[&str]) -> Quorum {
     let names = |all: &[&str]| all.iter().map(|name| (*name).into()).collect();
-    Quorum { voters: names(voters), candidates: names(candidates) }
+    Quorum { voters: names(voters), external_voters: 0, candidates: names(candidates) }
 }
 
 /// Five servers, so that the guards allow a second failure.
@@ -85,4 +85,33 @@ fn not_minority_is_not_repeated_as_lost_quorum() {
     let mut cluster = with_voters(&["s1", "s2", "s3"], &[]);
     cluster.fail("s3", MemberState::ProvenOff, false);
     assert_eq!(cluster.finding("incus_quorum"), None);
+}
+
+fn with_ovn(voters: &[&str], external_voters: usize) -> Cluster {
+    five_servers(Layout {
+        ovn_quorum: Some(Quorum { external_voters, ..quorum(voters, &[]) }),
+        ..Layout::default()
+    })
+}
+
+#[test]
+fn ovn_database_on_two_hosts_needs_both() {
+    with_ovn(&["s2"], 1).assert_finding("ovn_quorum", "s2", true, "on three hosts");
+    let mut cluster = with_ovn(&["s2", "s3"], 0);
+    cluster.assert_finding("ovn_quorum", "s2,s3", true, "on three hosts");
+    cluster.fail("s3", MemberState::ProvenOff, false);
+    cluster.assert_finding("ovn_quorum", "s1,s2,s4,s5", false, "while s3 is down");
+}
+
+#[test]
+fn ovn_database_on_three_hosts_survives_one_failure() {
+    for (mut cluster, needed) in
+        [(with_ovn(&["s1", "s2", "s3"], 0), "s1,s2"), (with_ovn(&["s2", "s3"], 1), "s2")]
+    {
+        assert_eq!(cluster.verdict().protected, 5);
+        cluster.set_state("s3", "Offline", MemberState::ProvenOff);
+        cluster.assert_finding("ovn_quorum", needed, false, "while s3 is down");
+        cluster.fail("s3", MemberState::ProvenOff, false);
+        assert_eq!(cluster.finding("ovn_quorum"), None, "not_minority reports it");
+    }
 }

@@ -208,7 +208,7 @@ fn voters_and_candidates_follow_the_roles_of_incus_and_lxd() {
         let listed = |(roles, n): (&&str, u8)| {
             member(&format!("s{n}"), "Online", &Vec::from_iter(roles.split_whitespace()), "")
         };
-        let Quorum { voters, candidates } = quorum(&Vec::from_iter(roles.iter().zip(1..).map(listed)))?;
+        let Quorum { voters, candidates, .. } = quorum(&Vec::from_iter(roles.iter().zip(1..).map(listed)))?;
         let join =
             |names: &BTreeSet<MemberName>| Vec::from_iter(names.iter().map(MemberName::as_str)).join(" ");
         Some(format!("{}; {}", join(&voters), join(&candidates)))

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use apelora_fencing::layout::{Layout, NicTie, Service, sole_holder};
+use apelora_fencing::layout::{Layout, NicTie, Quorum, Service, sole_holder};
 use apelora_fencing::restart_plan::GroupRule;
 use apelora_fencing::{MemberName, OpenEnum};
 use apelora_incus::{Client, IncusError, Instance, InstanceConfig, Pool, Project};
@@ -132,13 +132,16 @@ impl SharedCatalog {
         }
         let services = reads.pools.value().unwrap_or_default().services;
         drop(reads);
+        let ovn = services.iter().find(|(service, _)| *service == Service::OvnDatabase);
+        let ovn_quorum = ovn.and_then(|(_, hosts)| Quorum::of_hosts(hosts, &member_at));
         let sole = |(service, hosts): (Service, Vec<String>)| {
             Some((OpenEnum::Known(service), sole_holder(hosts.iter().map(|host| member_at(host)))?))
         };
         Layout {
             sole_services: services.into_iter().filter_map(sole).collect(),
             nic_ties,
-            ..Layout::default()
+            ovn_quorum,
+            incus_quorum: None,
         }
     }
 

@@ -146,3 +146,20 @@ async fn published_voters_follow_a_promotion() {
     wait_secs(30).await;
     assert_eq!(voters(), ["s1", "s2", "s4"].map(Into::into));
 }
+
+#[tokio::test(start_paused = true)]
+async fn each_distinct_ovn_host_is_one_voter() {
+    for (value, expected) in [
+        ("ssl:s2:6641,ssl:s3:6641", Some((2, 0))),
+        ("ssl:s2:6641,tcp:s2:6643,ssl:s3:6641", Some((2, 0))),
+        ("ssl:s2:6641,ssl:s3:6641,ssl:192.0.2.9:6641", Some((2, 1))),
+        ("ssl:s2:6641,tcp:s2:6643", None),
+        ("ssl:192.0.2.8:6641,ssl:192.0.2.9:6641", None),
+    ] {
+        let settings = vec![("network.ovn.northbound_connection".to_owned(), value.to_owned())];
+        let lab = RecoveryHarness::with_plan(&[container("web")], |plan| plan.settings = settings).await;
+        let _worker = lab.start_settled_worker().await;
+        let quorum = lab.harness.status().layout.ovn_quorum;
+        assert_eq!(quorum.map(|it| (it.voters.len(), it.external_voters)), expected, "{value}");
+    }
+}

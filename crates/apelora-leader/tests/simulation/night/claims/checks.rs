@@ -150,7 +150,7 @@ fn of_finding(code: FindingCode) -> Check {
         C::OtherVersion => Impossible("the report and the verdict come from the same program"),
         C::UnmanagedNic => Impossible("the instances have no NICs"),
         C::IncusQuorum => Impossible("the member list has no voter roles"),
-        C::OnlyOvnDatabase | C::OnlyLinstorController => {
+        C::OnlyOvnDatabase | C::OvnQuorum | C::OnlyLinstorController => {
             Impossible("the cluster has neither OVN nor LINSTOR")
         }
         C::OnlyDatabase | C::DatabaseHostUnknown => Impossible("the database has no host and no address"),
