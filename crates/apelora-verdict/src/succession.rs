@@ -38,10 +38,12 @@ pub(crate) fn obstacle(
     workers: &[LocatedWorker<'_>],
     (way, witnesses): (Way, usize),
 ) -> Option<Cause> {
-    // Workers that reach one database by different ways may disagree. One that finds it on the member is enough.
-    let is_database_lost = workers.iter().any(|worker| worker.database_hosts.contains(member));
     // The last report of a worker whose Galera server has died still counts that server.
     let copies = workers.iter().map(|worker| worker.report.database_copies).min();
+    // A report with a higher count may be from the dead node, so it does not show that its host is still needed.
+    let mut current = workers.iter().filter(|worker| Some(worker.report.database_copies) == copies);
+    // Workers that reach one database by different ways may disagree. One that finds it on the member is enough.
+    let is_database_lost = current.any(|worker| worker.database_hosts.contains(member));
     let has_database = |worker: &LocatedWorker<'_>| match copies {
         Some(SAFE_COPIES..) => !worker.database_hosts.contains(member),
         _ => !is_database_lost,

@@ -336,10 +336,7 @@ fn the_worker_and_its_database_must_outlive_a_member() {
         // The second worker reaches the database at an address that the cluster does not list.
         (vec![worker("s1", "s1", 1), worker("s2", "10.9.0.1", 1)], &["only_database s1"]),
         // The Galera server on s1 has just died, and the report of its worker has not yet expired.
-        (
-            vec![worker("s1", "s1", 3), worker("s2", "s2", 2), worker("s3", "s3", 2)],
-            &["only_database s1,s2,s3"],
-        ),
+        (vec![worker("s1", "s1", 3), worker("s2", "s2", 2), worker("s3", "s3", 2)], &["only_database s2,s3"]),
         (vec![worker("ops", "s4", 1)], &["only_database s4"]),
         (vec![worker("ops", "", 1)], &[]),
         (vec![worker("ops", "10.9.0.1", 1)], &["database_host_unknown"]),

@@ -115,3 +115,16 @@ fn ovn_database_on_three_hosts_survives_one_failure() {
         assert_eq!(cluster.finding("ovn_quorum"), None, "not_minority reports it");
     }
 }
+
+#[test]
+fn host_of_a_dead_galera_node_is_not_named() {
+    // The node on s1 has died. Its worker's last report is valid for another 35 s, and any worker may lead.
+    for leader in 0..3 {
+        let mut workers = vec![worker("s1", "s1", 3), worker("s2", "s2", 2), worker("s3", "s3", 2)];
+        workers.rotate_left(leader);
+        let mut cluster = Cluster { workers, ..Cluster::new() };
+        cluster.assert_finding("only_database", "s2,s3", true, "apelora-galera status");
+        cluster.workers.retain(|worker| worker.host.name != "s1");
+        cluster.assert_finding("only_database", "s2,s3", true, "apelora-galera status");
+    }
+}
