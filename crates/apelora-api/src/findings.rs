@@ -151,6 +151,7 @@ findings! {
         "If the database is replicated, too few of its hosts are connected: `apelora-galera status` names those to join \
          or repair. Otherwise, replicate it with `apelora setup`, or move it to a host outside the cluster. Only if it \
          runs elsewhere, or another tool fails it over, set APELORA_DATABASE_RUNS_ON=none.";
+    DatabaseJoining, AtRisk, AtJoin, QUORUM, "A Galera node is still joining, so the database cannot spare another.", "";
     SuccessorLacksCluster, AtRisk, Within(60), AT_RISK, "A worker that could lead next cannot use the cluster.",
         "Look at that worker's log, its APELORA_INCUS_URL and its certificates.";
     SuccessorLacksBmc, AtRisk, AtStart, JOIN_FILE, "A worker that could lead next cannot use a BMC.", ALIGN;

@@ -38,6 +38,9 @@ pub struct WorkerReport {
     pub database: Host,
     /// How many Galera servers have the data. It is 1 for any other database.
     pub database_copies: usize,
+    /// Whether its Galera node is a donor, so that `database_copies` includes a node that is still joining.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_database_donor: bool,
     /// Whether the operator has named `database` (`APELORA_DATABASE_RUNS_ON`).
     pub is_database_attested: bool,
     /// Whether the worker knows the proof `cut-off`.

@@ -74,6 +74,8 @@ pub(crate) enum Cause {
     IncusQuorum(Product, Shortage),
     /// OVN's northbound database would lose quorum without it, or has lost quorum already.
     OvnQuorum(Shortage),
+    /// Apelora's database needs its Galera node, because another node is not synced yet.
+    DatabaseJoining,
 }
 
 /// Whether and how a member is protected.
@@ -138,6 +140,9 @@ pub(crate) fn causes<'a>(facts: &Facts<'a>, leading: &CurrentPass<'_>, placed: &
             let mut protection = of_running_server(server, leader.as_ref(), &workers, placed, witnesses);
             protection.causes.extend(layout::causes(facts, leading.layout, server.name, placed));
             protection.causes.extend(quorum::causes(facts, leading.layout, server.name, &protection.causes));
+            if succession::awaits_galera_node(facts, server.name, &workers) {
+                protection.causes.push(Cause::DatabaseJoining);
+            }
             protection
         }
     };
@@ -331,6 +336,7 @@ impl Cause {
                 return format!("{} would lose quorum without it", product.name());
             }
             Self::OvnQuorum(_) => "the OVN database would have no quorum after its failure",
+            Self::DatabaseJoining => "Apelora's database needs it until another Galera node is synced",
             Self::BarPaused => "its network lease could not be used a moment ago",
             Self::SuccessorLacksAgents(worker) => {
                 return format!("worker {worker} could lead, and too few lease agents answer it");
@@ -358,6 +364,7 @@ impl Cause {
             Self::SoleService(Service::LinstorController, _) => Code::OnlyLinstorController,
             Self::IncusQuorum(..) => Code::IncusQuorum,
             Self::OvnQuorum(_) => Code::OvnQuorum,
+            Self::DatabaseJoining => Code::DatabaseJoining,
             Self::OnlyWorker => Code::OnlyWorker,
             Self::Database => Code::OnlyDatabase,
             Self::SuccessorLacksBmc(_) => Code::SuccessorLacksBmc,
@@ -445,6 +452,9 @@ impl Cause {
                 Remedy::None(format!("That lasts while {down} {} down.", down.is()))
             }
             Self::OvnQuorum(_) => person(usual, None),
+            Self::DatabaseJoining => {
+                Remedy::None("Wait for that before you reboot a server. `apelora-galera status` shows each node's state on its host.".to_owned())
+            }
             Self::SuccessorLacksAgents(_) if context.is_unsettled() => Remedy::None(WHEN_BACK.to_owned()),
             Self::SuccessorLacksAgents(_) => person(usual, Some(valves::SHOW.to_owned())),
             Self::LeaderChanges

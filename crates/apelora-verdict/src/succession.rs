@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use apelora_api::Activity;
 use apelora_fencing::worker_report::{Host, WorkerReport};
 use apelora_fencing::{MemberName, Way};
+use apelora_sharing::Role;
 
+use crate::facts::Facts;
 use crate::instances::{Placed, has_activity};
 use crate::protection::Cause;
 
@@ -71,6 +73,46 @@ pub(crate) fn obstacle(
         () if !elsewhere().any(has_database) => Some(Cause::Database),
         () => elsewhere().filter(|worker| has_database(worker)).find_map(|worker| weakness(worker.report)),
     }
+}
+
+/// Whether the database needs the Galera node on `member` until another node has finished joining.
+///
+/// Galera's cluster size includes a joining node, which accepts no queries. Two signs reveal one: its donor's state,
+/// and its host's missing reports.
+pub(crate) fn awaits_galera_node(
+    facts: &Facts<'_>,
+    member: &MemberName,
+    workers: &[LocatedWorker<'_>],
+) -> bool {
+    let copies = workers.iter().map(|worker| worker.report.database_copies).min();
+    let Some(copies) = copies.filter(|copies| *copies >= SAFE_COPIES) else { return false };
+    let donors = || workers.iter().filter(|worker| worker.report.is_database_donor);
+    // The joiner's last report may still be valid, so this sign identifies only the donor as needed.
+    let is_needed_donor = copies.saturating_sub(donors().count()) < SAFE_COPIES
+        && donors().any(|worker| worker.database_hosts.contains(member));
+    is_needed_donor
+        || reporting_galera_hosts(facts)
+            .is_some_and(|hosts| hosts.len() < SAFE_COPIES && hosts.contains(member.as_str()))
+}
+
+/// Returns the hosts whose worker or agent has recently written a report through the host's own Galera node.
+///
+/// Returns `None` unless each node is known to be on a worker's host, as with the database that `apelora setup` replicates.
+fn reporting_galera_hosts<'a>(facts: &Facts<'a>) -> Option<BTreeSet<&'a str>> {
+    let shared = facts.shared?;
+    let hosts = || {
+        shared.head.hosts.iter().filter(|(_, host)| host.role == Role::Worker).map(|(name, _)| name.as_str())
+    };
+    let is_colocated = facts.workers.iter().all(|worker| {
+        worker.database == worker.host
+            && worker.database_copies <= hosts().count()
+            && hosts().any(|name| name == worker.host_name())
+    });
+    let reports = |name: &&str| {
+        shared.living(name).is_some_and(|report| !report.is_preparing)
+            || facts.workers.iter().any(|worker| worker.host_name() == *name)
+    };
+    is_colocated.then(|| hosts().filter(reports).collect())
 }
 
 fn dry_run(report: &WorkerReport) -> Option<Cause> {

@@ -12,13 +12,15 @@ use sea_query::{Expr, ExprTrait, OnConflict, Order, Query};
 use super::transaction::insert_row;
 use crate::engine::clock::micros;
 use crate::engine::{DbError, Sql};
-use crate::{CellKind, Engine, Store, StoreError};
+use crate::{Cell, CellKind, Engine, Store, StoreError};
 
 const TABLE: &str = "apelora_worker";
 /// Time limit for each statement that stores a report.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// The rows of workers that were killed are deleted after this time.
 const KEPT_FOR: Duration = Duration::from_secs(3_600);
+/// The `wsrep_local_state` of a node that is `Donor/Desynced`.
+const GALERA_DONOR: &str = "2";
 
 /// Where the database server runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +29,10 @@ pub struct DatabaseSite {
     pub host: Option<String>,
     /// How many Galera servers have the data. It is 1 for any other database.
     pub copies: usize,
+    /// Whether this Galera node is a donor, so that `copies` includes a node that is still joining.
+    ///
+    /// Galera gives a desynced node the same state.
+    pub is_donor: bool,
 }
 
 impl Store {
@@ -35,19 +41,33 @@ impl Store {
         Box::pin(async move {
             let mut conn = self.reader().await?;
             Ok(match conn.engine() {
-                Engine::Sqlite => DatabaseSite { host: None, copies: 1 },
+                Engine::Sqlite => DatabaseSite { host: None, copies: 1, is_donor: false },
                 Engine::Postgres => {
                     // The address is null on a Unix socket.
                     let sql = Sql::plain("SELECT COALESCE(host(inet_server_addr()), '')");
                     let is_remote = |host: &String| host.parse().is_ok_and(|ip: IpAddr| !ip.is_loopback());
-                    DatabaseSite { host: conn.fetch_texts(sql).await?.pop().filter(is_remote), copies: 1 }
+                    DatabaseSite {
+                        host: conn.fetch_texts(sql).await?.pop().filter(is_remote),
+                        copies: 1,
+                        is_donor: false,
+                    }
                 }
                 Engine::MariaDb => {
                     let host = conn.fetch_texts(Sql::plain("SELECT @@hostname")).await?.pop();
-                    let sql = Sql::plain("SHOW GLOBAL STATUS LIKE 'wsrep_cluster_size'");
-                    let mut row = conn.fetch(sql, &[CellKind::Text, CellKind::Text]).await?.concat();
-                    let size = row.pop().and_then(|size| size.into_text()?.parse().ok());
-                    DatabaseSite { host, copies: size.filter(|size| *size > 0).unwrap_or(1) }
+                    let sql = Sql::plain(
+                        "SHOW GLOBAL STATUS WHERE Variable_name IN ('wsrep_cluster_size', 'wsrep_local_state')",
+                    );
+                    let mut site = DatabaseSite { host, copies: 1, is_donor: false };
+                    for row in conn.fetch(sql, &[CellKind::Text, CellKind::Text]).await? {
+                        match &row.into_iter().filter_map(Cell::into_text).collect::<Vec<_>>()[..] {
+                            [name, size] if name == "wsrep_cluster_size" => {
+                                site.copies = size.parse().ok().filter(|size| *size > 0).unwrap_or(1);
+                            }
+                            [_, state] => site.is_donor = state == GALERA_DONOR,
+                            _ => {}
+                        }
+                    }
+                    site
                 }
             })
         })

@@ -141,3 +141,19 @@ fn reports_that_an_outage_has_interrupted_need_a_person_only_if_they_stay_away()
         );
     }
 }
+
+#[test]
+fn galera_node_counts_only_once_its_host_reports() {
+    let joining =
+        |cluster: &Cluster| cluster.findings().into_iter().find(|it| it.starts_with("database_joining"));
+    let mut cluster = sharing(4);
+    cluster.workers.pop();
+    assert_eq!(joining(&cluster), None, "the agent of s3 writes through its node");
+    cluster.reported("s3").age = Duration::from_secs(40);
+    assert_eq!(joining(&cluster).as_deref(), Some("database_joining s1,s2"));
+    assert_eq!(cluster.verdict().protected, 2);
+    cluster.workers = ["s1", "s2"].map(|on| worker(on, "db", 3)).into();
+    assert_eq!(joining(&cluster), None, "the nodes of an external cluster have no reports");
+    cluster.workers = ["s1", "s2", "s3"].map(|on| worker(on, on, 3)).into();
+    assert_eq!(joining(&cluster), None, "the worker of s3 writes through its node");
+}

@@ -128,3 +128,16 @@ fn host_of_a_dead_galera_node_is_not_named() {
         cluster.assert_finding("only_database", "s2,s3", true, "apelora-galera status");
     }
 }
+
+#[test]
+fn galera_donor_is_unprotected_unless_three_nodes_are_synced() {
+    let galera = |copies| {
+        let mut workers = ["s1", "s2", "s3"].map(|on| worker(on, on, copies));
+        workers[1].is_database_donor = true;
+        Cluster { workers: workers.into(), ..Cluster::new() }
+    };
+    galera(3).assert(1, false, "3 of 4 servers are protected.");
+    galera(3).assert_finding("database_joining", "s2", false, "until another Galera node is synced");
+    assert_eq!(galera(5).verdict().protected, 4);
+    assert_eq!(galera(2).finding("database_joining"), None, "only_database reports it");
+}

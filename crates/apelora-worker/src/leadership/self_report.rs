@@ -138,6 +138,7 @@ async fn report(
         bmc_entries,
         database,
         database_copies: site.copies,
+        is_database_donor: site.is_donor,
         is_database_attested: config.database_runs_on.is_some(),
         knows_cut_off: true,
         agents: answering_agents(context).await,

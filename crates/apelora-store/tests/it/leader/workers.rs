@@ -45,6 +45,6 @@ on_every_engine!(
         let site = lab.store().await.database_site().await.unwrap();
         // MariaDB gives its host's name, which the worker compares with its own.
         let has_name = lab.config.url.engine() == apelora_store::Engine::MariaDb;
-        assert_eq!((site.host.is_some(), site.copies), (has_name, 1), "{site:?}");
+        assert_eq!((site.host.is_some(), site.copies, site.is_donor), (has_name, 1, false), "{site:?}");
     }
 );

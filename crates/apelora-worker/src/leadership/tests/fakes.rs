@@ -175,7 +175,7 @@ impl DatabaseReader for Arc<FakeDatabase> {
     }
 
     fn site(&self) -> ReadFuture<'_, apelora_store::DatabaseSite> {
-        async move { Ok(apelora_store::DatabaseSite { host: None, copies: 1 }) }.boxed()
+        async move { Ok(apelora_store::DatabaseSite { host: None, copies: 1, is_donor: false }) }.boxed()
     }
 
     fn report<'a>(

@@ -153,7 +153,9 @@ fn of_finding(code: FindingCode) -> Check {
         C::OnlyOvnDatabase | C::OvnQuorum | C::OnlyLinstorController => {
             Impossible("the cluster has neither OVN nor LINSTOR")
         }
-        C::OnlyDatabase | C::DatabaseHostUnknown => Impossible("the database has no host and no address"),
+        C::OnlyDatabase | C::DatabaseJoining | C::DatabaseHostUnknown => {
+            Impossible("the database has no host and no address")
+        }
         C::SuccessorLacksCluster => Impossible("a worker that does not lead never asks the cluster"),
         C::SuccessorLacksBmc | C::BmcMapsDiffer => Impossible("both workers use one map and one password"),
         C::RosterUnusable => Impossible("the roster is a value, and no file is parsed"),
