@@ -203,6 +203,7 @@ findings! {
     NoMessageTarget, Protected, Never, None, "Messages have no target.", "";
     Immovable, Protected, Never, WHAT_RESTARTS, "Instances cannot move.", "";
     LeftStopped, Protected, Never, None, "Instances stay stopped after a failure.", "";
+    RecentOutage, Protected, Never, None, "A cluster outage ended within the last 15 minutes.", "";
     InstancesAway, Protected, Never, None, "A server returned within the last week, and its instances have not.", "";
     NeedsBmc, Protected, Never, NETWORK_LEASE, "Only its BMC protects a server: its network lease would fail.", "";
     SingleNetwork, Protected, Never, None, "The network lease has no second network.", "";

@@ -5,7 +5,7 @@ use apelora_fencing::ReasonCode;
 use apelora_fencing::condition::MemberState;
 
 use crate::facts::{Facts, Server};
-use crate::headline::{CANNOT_TELL, Outcome, count_protected, failed_servers, is_planned};
+use crate::headline::{CANNOT_TELL, Outcome, all_clear, count_protected, failed_servers, is_planned};
 use crate::instances::Placed;
 use crate::text::Names;
 
@@ -63,7 +63,7 @@ pub(crate) fn details(title: &str, headline: &[String]) -> Option<String> {
 /// Says whether a person has something to do while nothing is down.
 fn advice(status: &Status) -> Option<String> {
     match status.findings.iter().filter(|finding| finding.needs_person).count() {
-        _ if status.level() == Level::Protected => Some("Nothing is needed from you.".to_owned()),
+        _ if status.level() == Level::Protected => Some(all_clear(status).to_owned()),
         0 => None,
         1 => Some("One thing needs you.".to_owned()),
         count => Some(format!("{count} things need you.")),

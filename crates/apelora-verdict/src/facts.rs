@@ -6,6 +6,7 @@ use apelora_api::NetworkLease;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::layout::Layout;
+use apelora_fencing::outage::ClusterOutage;
 use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::status::{AwayInstances, InstanceStatus, MapStatus, MemberStatus};
 use apelora_fencing::stored_rows::DoubleRun;
@@ -22,6 +23,8 @@ pub struct Facts<'a> {
     pub watch: LeaderView<'a>,
     /// Whether a time without a member list has just ended, so that the reports of hosts and workers may be missing or old.
     pub is_after_gap: bool,
+    /// The outage of the whole cluster that has ended recently.
+    pub recent_outage: Option<ClusterOutage>,
     /// The members, and the names that only the BMC map or the database has, sorted by name.
     pub servers: Vec<Server<'a>>,
     /// The workers that run, with the leader.

@@ -119,9 +119,18 @@ pub(crate) fn compose(
     if calls {
         sentences.push("You are needed.".to_owned());
     } else if status.level() == Level::Protected {
-        sentences.push("Nothing is needed from you.".to_owned());
+        sentences.push(all_clear(status).to_owned());
     }
     sentences
+}
+
+/// Returns the closing sentence of a status whose level is `protected`.
+pub(crate) fn all_clear(status: &Status) -> &'static str {
+    if status.findings.iter().any(|finding| finding.code == Code::RecentOutage) {
+        "A cluster outage ended recently: check the instances."
+    } else {
+        "Nothing is needed from you."
+    }
 }
 
 pub(crate) fn count_protected(status: &Status) -> String {

@@ -29,7 +29,9 @@ pub(crate) fn about_cluster(
         .members()
         .filter_map(health)
         .chain(others.filter(is_mapped).map(|server| unknown_map_entry(server, facts)));
-    notes
+    recent_outage(facts)
+        .into_iter()
+        .chain(notes)
         .chain(facts.members().filter_map(|server| instances_away(server, leading.product)))
         .chain(facts.members().filter_map(former_node))
         .chain(unbound(facts))
@@ -63,6 +65,15 @@ pub(crate) fn about_messages(facts: &Facts<'_>, occasion: &str) -> Option<Findin
         let draft = finding(Code::TargetFailing, sentence).needing_person();
         draft.with_command("apelora notify list").into()
     })
+}
+
+fn recent_outage(facts: &Facts<'_>) -> Option<Draft> {
+    let outage = facts.recent_outage?;
+    let sentence = format!(
+        "{} Check the applications in the instances: they may have timed out or failed to start.",
+        outage.sentence(outage.until?)
+    );
+    Some(finding(Code::RecentOutage, sentence).with_command("apelora incident show @cluster"))
 }
 
 /// Names the instances that can return to a server that is back. After a week, that counts as intended.

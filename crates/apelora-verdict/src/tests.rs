@@ -249,6 +249,7 @@ impl Cluster {
                 product: self.product,
             })),
             is_after_gap: self.is_after_gap,
+            recent_outage: None,
             servers: servers.collect(),
             workers: self.workers.iter().collect(),
             failing_targets: self.failing_targets.clone(),
@@ -289,6 +290,18 @@ fn a_healthy_cluster_is_protected() {
     let cluster = Cluster::new();
     cluster.assert(0, false, "4 of 4 servers are protected. Nothing is needed from you.");
     assert!(cluster.findings().is_empty());
+}
+
+#[test]
+fn recent_cluster_outage_replaces_the_all_clear() {
+    let outage = apelora_fencing::outage::ClusterOutage { from: 100, until: Some(170), is_observed: true };
+    let status =
+        Cluster::new().judge(None, |facts| verdict(&Facts { recent_outage: Some(outage), ..facts.clone() }));
+    let expected = "4 of 4 servers are protected. A cluster outage ended recently: check the instances.";
+    assert_eq!((&*status.headline, &*status.brief.title), (expected, expected));
+    assert_eq!((status.level(), status.needs_person), (Level::Protected, false));
+    let [note] = &status.findings[..] else { panic!("{:?}", status.findings) };
+    assert!(note.code == "recent_outage" && note.sentence.contains("for 70 s. Check the"), "{note:?}");
 }
 
 #[test]

@@ -24,6 +24,8 @@ const AUTOSTART_SECS: u64 = 300;
 const UPTIME_WAIT_SECS: u64 = 60;
 /// How long after a gap the readings of workers may still be from inside it.
 const RESUMING_SECS: u64 = 45;
+/// How long the status mentions an outage of the cluster after its end.
+const RECENT_SECS: u64 = 900;
 
 /// The outages that have not ended, and how long the cluster has been watched.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +45,9 @@ pub struct OutageTracker {
     last_gap: Option<Gap>,
     #[serde(default)]
     cluster: ClusterWatch,
+    /// The latest outage of the cluster that has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    last_cluster_outage: Option<ClusterOutage>,
     #[serde(default)]
     hindsight: BTreeMap<MemberName, Hindsight>,
 }
@@ -124,6 +129,13 @@ impl OutageTracker {
         if let ClusterWatch::Down(outage) = self.cluster { Some(outage) } else { None }
     }
 
+    /// The outage of the cluster that ended within 15 minutes before the latest sample with an answer.
+    pub fn recent_cluster_outage(&self) -> Option<ClusterOutage> {
+        let (_, latest) = self.watched?;
+        self.last_cluster_outage
+            .filter(|outage| outage.until.is_some_and(|until| latest < until + RECENT_SECS))
+    }
+
     /// Takes over a sample. `now` is the time since 1970 on the database's clock.
     pub fn advance(&mut self, now: Duration, sample: &Sample) -> Vec<OutageEvent> {
         let time = SampleTime(now);
@@ -151,7 +163,11 @@ impl OutageTracker {
         self.hindsight.retain(|name, _| members.contains_key(name));
         self.look_back(time, previous, between_samples, sample);
         self.begin_downtimes(time, previous, sample, &members);
-        events.extend(self.cluster.on_answer(time.now(), gap, &self.open));
+        let ended = self.cluster.on_answer(time.now(), gap, &self.open);
+        if let Some(OutageEvent::Cluster(outage)) = ended {
+            self.last_cluster_outage = Some(outage);
+        }
+        events.extend(ended);
         events.extend(silent.into_iter().map(|index| OutageEvent::Silent(self.open[index].clone())));
 
         for mut outage in std::mem::take(&mut self.open) {

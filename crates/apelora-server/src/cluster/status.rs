@@ -76,6 +76,7 @@ impl ClusterSnapshot {
         judge(&Facts {
             watch: self.watch(),
             is_after_gap: self.outages.has_just_resumed(),
+            recent_outage: self.outages.recent_cluster_outage(),
             servers: names.iter().map(|name| self.server(name)).collect(),
             workers: self.workers().collect(),
             shared: self.shared(),

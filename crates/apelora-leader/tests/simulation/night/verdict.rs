@@ -96,6 +96,7 @@ impl Night {
         Some(verdict(&Facts {
             watch,
             is_after_gap: outages.has_just_resumed(),
+            recent_outage: outages.recent_cluster_outage(),
             servers: servers.collect(),
             workers: workers.iter().flatten().collect(),
             failing_targets: Vec::new(),

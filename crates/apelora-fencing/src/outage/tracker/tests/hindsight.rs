@@ -167,3 +167,25 @@ fn an_agent_that_was_unheard_since_before_a_gap_may_have_forgotten_a_closure() {
     cluster.tell(1_125, 1, (1, 1_115, 1_120));
     assert_eq!(cluster.valves(), [(995, 1_120)]);
 }
+
+#[test]
+fn ended_cluster_outage_is_recent_for_fifteen_minutes() {
+    let mut observed = Cluster::new();
+    observed.no_answer(&[1_040, 1_050, 1_060]);
+    assert_eq!(observed.tracker.recent_cluster_outage(), None);
+    observed.uptimes(1_200, None);
+    let mut rebooted = Cluster::new();
+    rebooted.uptimes(1_010, Some(900));
+    rebooted.uptimes(1_200, Some(60));
+    for mut cluster in [observed, rebooted] {
+        for at in (1_210..=2_100).step_by(10) {
+            assert_eq!(cluster.tracker.recent_cluster_outage().and_then(|it| it.until), Some(1_200), "{at}");
+            cluster.uptimes(at, None);
+        }
+        assert_eq!(cluster.tracker.recent_cluster_outage(), None);
+    }
+
+    let mut unwatched = Cluster::new();
+    unwatched.uptimes(1_200, None);
+    assert_eq!(unwatched.tracker.recent_cluster_outage(), None, "a stopped worker is no outage");
+}

@@ -87,6 +87,7 @@ fn of_finding(code: FindingCode) -> Check {
         // The workers, and what they can read.
         C::NoLeader | C::LeaderChanges => Site(|it| !it.is_led()),
         C::ClusterUnreadable => Site(|it| !it.night.site.is_readable(it.now)),
+        C::RecentOutage => Site(|it| it.was_unwatched_within(15 * MINUTE)),
         C::OnlyWorker => Members(|it, n| it.successors(n).next().is_none()),
         C::NoShutdownLock => {
             Members(|it, n| !it.has_worker(n) && it.others(n).any(|other| it.has_worker(other)))

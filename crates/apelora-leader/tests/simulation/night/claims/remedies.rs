@@ -233,6 +233,7 @@ scenes! {
     no_leader: |it| it.start().fault(Fault::NoWorker(100_000)).raises();
     leader_changes: |it| it.start().fault(Fault::Kill).raises();
     cluster_unreadable: |it| it.start().fault(Fault::MuteCluster(FOR_GOOD)).raises().fault(Fault::MuteCluster(0));
+    recent_outage: |it| it.start().fault(Fault::MuteCluster(60_000)).raises().wait(800);
     only_worker: |it| it.worker_on(0, VICTIM).worker_on(1, VICTIM).raises().worker_on(1, 0);
     no_shutdown_lock: |it| it.worker_on(0, 0).raises().change(|night| night.workers[0].host = None);
     not_listed_yet: |it| it.start().change(|night| night.guests.placement.is_unreadable = true).raises()

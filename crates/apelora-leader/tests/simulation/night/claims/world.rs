@@ -165,6 +165,11 @@ impl<'a> World<'a> {
         (worker.epoch == self.night.store.lease.epoch && self.night.db_is_up()).then_some(worker.elected_at)
     }
 
+    /// Whether the cluster was unwatched within `period`, not counting a new leader's first readings.
+    pub(super) fn was_unwatched_within(&self, period: u64) -> bool {
+        self.history.unwatched_at.is_some_and(|at| self.now <= at + FIRST_READINGS + period)
+    }
+
     /// Whether a worker leads, and has had the time for its first readings.
     pub(super) fn is_led(&self) -> bool {
         self.elected_at().is_some_and(|at| self.now > at + FIRST_READINGS)
