@@ -20,6 +20,9 @@ pub const REPORT_LIFETIME: Duration = Duration::from_secs(35);
 pub struct WorkerReport {
     /// The host that the worker runs on.
     pub host: Host,
+    /// The instance of the cluster that has one of the host's MAC addresses, as `project/name`. A worker finds it while it leads.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub instance: Option<String>,
     /// Whether the worker was in a dry run when it reported.
     pub dry_run: bool,
     /// What the worker was started with; `None` if it is too old to follow `apelora enable` and `disable`.

@@ -103,6 +103,15 @@ pub fn host_name() -> String {
     if name.is_empty() { "localhost".to_owned() } else { name }
 }
 
+/// Returns the MAC addresses of this machine's interfaces, in lower case. Empty if sysfs cannot be read.
+pub fn mac_addresses() -> Vec<String> {
+    let interfaces = std::fs::read_dir("/sys/class/net").into_iter().flatten().flatten();
+    let addresses = interfaces.filter_map(|entry| std::fs::read_to_string(entry.path().join("address")).ok());
+    // The loopback interface and tunnels have an empty address, or one of zeros.
+    let is_set = |address: &String| address.contains(|digit| !matches!(digit, '0' | ':'));
+    addresses.map(|address| address.trim().to_ascii_lowercase()).filter(is_set).collect()
+}
+
 /// Creates a single-threaded runtime, for commands that make a few requests and exit.
 pub fn single_thread_runtime() -> std::io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()

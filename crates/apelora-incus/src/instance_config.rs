@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
 
 use crate::Device;
 use crate::Pool;
@@ -57,6 +57,8 @@ pub struct InstanceConfig {
     pub devices: Vec<Device>,
     /// The names of its profiles.
     pub profiles: Vec<String>,
+    /// The MAC addresses of its NICs, in lower case: those that Incus has generated, and those of its own devices.
+    pub mac_addresses: BTreeSet<String>,
 }
 
 /// The value of `boot.autostart`: whether an instance starts with its server.
@@ -214,6 +216,26 @@ impl InstanceConfig {
     }
 }
 
+/// An instance's own settings or devices, by name.
+type RawEntries = BTreeMap<String, Box<RawValue>>;
+
+/// Collects `volatile.DEVICE.hwaddr` and each device's `hwaddr`. Skips invalid values, since no restart depends on them.
+fn mac_addresses(settings: &RawEntries, devices: &RawEntries) -> BTreeSet<String> {
+    #[derive(Deserialize)]
+    struct Nic {
+        hwaddr: String,
+    }
+    // `last_state.hwaddr` is the address that a passed-through NIC had on the host.
+    let is_generated = |key: &str| {
+        let device = key.strip_prefix("volatile.").and_then(|rest| rest.strip_suffix(".hwaddr"));
+        device.is_some_and(|device| !device.contains(".last_state"))
+    };
+    let generated = settings.iter().filter(|(key, _)| is_generated(key));
+    let generated = generated.filter_map(|(_, value)| serde_json::from_str::<String>(value.get()).ok());
+    let configured = devices.values().filter_map(|device| serde_json::from_str::<Nic>(device.get()).ok());
+    generated.chain(configured.map(|nic| nic.hwaddr)).map(|address| address.to_ascii_lowercase()).collect()
+}
+
 /// The fields of an instance that make up its [`InstanceConfig`].
 #[derive(Deserialize)]
 pub(crate) struct RawConfig {
@@ -222,9 +244,9 @@ pub(crate) struct RawConfig {
     stateful: Option<bool>,
     // If the member is unreachable, `config` and `devices` are null and the `expanded_*` fields are missing.
     #[serde(deserialize_with = "nullable")]
-    config: Option<BTreeMap<String, IgnoredAny>>,
+    config: Option<RawEntries>,
     #[serde(deserialize_with = "nullable")]
-    devices: Option<BTreeMap<String, IgnoredAny>>,
+    devices: Option<RawEntries>,
     profiles: Option<Vec<String>>,
     expanded_config: Option<JsonObject<Settings>>,
     expanded_devices: Option<UniqueMap<JsonObject<RawDevice>>>,
@@ -323,6 +345,7 @@ impl RawConfig {
             has_raw_config: raw.iter().flatten().any(|text| !text.is_empty()),
             devices: devices.into_iter().map(device).collect(),
             profiles: self.profiles.unwrap_or_default(),
+            mac_addresses: mac_addresses(&own_settings, &own),
         }))
     }
 }

@@ -52,7 +52,7 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
         Some(leading) => {
             let causes = protection::causes(facts, leading, &placed);
             findings.extend(failures::findings(facts, leading, &placed));
-            findings.extend(protection::findings(facts, leading, &causes));
+            findings.extend(protection::findings(facts, leading, &causes, &placed));
             findings.extend(layout::findings(facts, leading, &placed));
             findings.extend(valves::warnings(facts, leading));
             findings.extend(bmc_maps::findings(facts, leading));

@@ -203,7 +203,12 @@ fn of_running_server(
 }
 
 /// Returns one finding for each cause, with all the members that have it.
-pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, causes: &Causes<'_>) -> Vec<Finding> {
+pub(crate) fn findings(
+    facts: &Facts<'_>,
+    leading: &CurrentPass<'_>,
+    causes: &Causes<'_>,
+    placed: &[Placed<'_>],
+) -> Vec<Finding> {
     let away: Names = facts.members().filter(|server| !server.runs()).map(|server| server.name).collect();
     let has_planned_work = facts.members().any(Server::is_in_planned_work);
     let has_return = facts.is_after_gap
@@ -216,6 +221,7 @@ pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, causes: &Ca
     let has_silent_agent = [Unarmed::AgentJustSilent, Unarmed::AgentSilent]
         .into_iter()
         .any(|why| !valves::unarmed(facts, why).is_empty());
+    let own_instances = leading.worker.map(|leader| succession::own_instances(leader, placed));
     let context = RemedyContext {
         leading,
         away,
@@ -225,6 +231,7 @@ pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, causes: &Ca
         is_replicated,
         all_share,
         awaited,
+        own_instances: own_instances.into_iter().flatten().map(Placed::label).collect(),
     };
     let groups = group(causes.iter().flat_map(|(name, it)| it.causes.iter().zip(repeat(name))));
     let spare = group(causes.iter().flat_map(|(name, it)| it.spare.iter().zip(repeat(name))));
@@ -254,6 +261,8 @@ struct RemedyContext<'a> {
     all_share: bool,
     /// The addresses of the replicated database that have not joined yet.
     awaited: Names,
+    /// The instances of the cluster that the leading worker may run in.
+    own_instances: Names,
 }
 
 impl RemedyContext<'_> {
@@ -483,6 +492,10 @@ impl Cause {
                  --dry-run.",
                 Some("apelora bmc check".into()),
             ),
+            Self::OnlyWorker if !context.own_instances.is_empty() && context.away.is_empty() => {
+                let instance = &context.own_instances;
+                person(&format!("Apelora runs in {instance}, an instance of the cluster that it protects, and cannot restart itself. {usual}"), None)
+            }
             Self::OnlyWorker
             | Self::Database
             | Self::SuccessorLacksCluster(_)

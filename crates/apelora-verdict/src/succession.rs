@@ -23,11 +23,25 @@ pub(crate) struct LocatedWorker<'a> {
 
 impl<'a> LocatedWorker<'a> {
     pub(crate) fn new(report: &'a WorkerReport, placed: &[Placed<'a>]) -> Self {
-        Self {
-            report,
-            hosts: members_of(&report.host, placed),
-            database_hosts: members_of(&report.database, placed),
-        }
+        let hosts = match own_instances(report, placed) {
+            instances if instances.is_empty() => members_of(&report.host, placed),
+            instances => instances.iter().map(|instance| instance.member).collect(),
+        };
+        let database_hosts =
+            if report.database == report.host { hosts.clone() } else { members_of(&report.database, placed) };
+        Self { report, hosts, database_hosts }
+    }
+}
+
+/// Returns the instances that a worker may run in: the one with its MAC address, or else those with its host name.
+pub(crate) fn own_instances<'p, 'a>(report: &WorkerReport, placed: &'p [Placed<'a>]) -> Vec<&'p Placed<'a>> {
+    if report.host.member.is_some() {
+        return Vec::new();
+    }
+    let id = report.instance.as_ref().and_then(|id| id.split_once('/'));
+    match placed.iter().find(|it| id == Some((&it.status.project, &it.status.name))) {
+        Some(instance) => vec![instance],
+        None => instances_named(&report.host, placed),
     }
 }
 
@@ -124,6 +138,11 @@ fn members_of<'a>(host: &'a Host, placed: &[Placed<'a>]) -> BTreeSet<&'a MemberN
     if let Some(member) = &host.member {
         return BTreeSet::from([member]);
     }
+    instances_named(host, placed).iter().map(|instance| instance.member).collect()
+}
+
+/// Returns the instances that have the name of `host` and are not stopped.
+fn instances_named<'p, 'a>(host: &Host, placed: &'p [Placed<'a>]) -> Vec<&'p Placed<'a>> {
     let (project, name) =
         host.name.split_once('/').map_or((None, &*host.name), |(project, name)| (Some(project), name));
     let name = name.split('.').next().unwrap_or_default();
@@ -132,5 +151,5 @@ fn members_of<'a>(host: &'a Host, placed: &[Placed<'a>]) -> BTreeSet<&'a MemberN
             && project.is_none_or(|project| instance.status.project == project)
             && !has_activity(instance.status, Activity::Stopped)
     };
-    placed.iter().filter(is_host).map(|instance| instance.member).collect()
+    placed.iter().filter(is_host).collect()
 }

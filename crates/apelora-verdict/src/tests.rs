@@ -305,6 +305,23 @@ fn recent_cluster_outage_replaces_the_all_clear() {
 }
 
 #[test]
+fn only_host_inside_the_cluster_is_reported() {
+    let by_address = WorkerReport { instance: Some("default/tools".into()), ..worker("ha", "ha", 1) };
+    for report in [by_address.clone(), worker("tools", "tools", 1)] {
+        let mut cluster = Cluster { workers: vec![report], ..Cluster::new() };
+        cluster.member("s2").status.instances = vec![instance("tools", "s2")];
+        assert_eq!(cluster.findings(), ["only_worker s2"]);
+        let finding = cluster.verdict().findings.remove(0);
+        let text = "Apelora runs in tools, an instance of the cluster that it protects";
+        assert!(finding.needs_person && finding.sentence.contains(text), "{finding:?}");
+    }
+    // A second worker does not help while the database is in that instance.
+    let mut cluster = Cluster { workers: vec![by_address, worker("ops", "ha", 1)], ..Cluster::new() };
+    cluster.member("s2").status.instances = vec![instance("tools", "s2")];
+    assert_eq!(cluster.findings(), ["only_database s2"]);
+}
+
+#[test]
 fn a_setting_with_two_readings_is_a_note() {
     let doubts = ["a: 1.000 may mean 1 or 1000.".to_owned()];
     let status =

@@ -30,6 +30,8 @@ pub struct WorkerConfig {
     pub host: String,
     /// The host name that the operating system reports. It may differ from `host`.
     pub node_name: Option<String>,
+    /// The host's MAC addresses, in lower case. They show whether the host is an instance of the cluster.
+    pub mac_addresses: Vec<String>,
     /// Time limits of the fencing protocol, as returned by [`Limits::configured`].
     pub limits: Limits,
     /// Connection to the cluster.
@@ -196,6 +198,7 @@ impl WorkerConfig {
             listen: (Ipv4Addr::LOCALHOST, 9642).into(),
             host: host.into(),
             node_name: None,
+            mac_addresses: Vec::new(),
             limits: Limits::PRODUCTION,
             incus: IncusConfig::default(),
             bmc_map: None,

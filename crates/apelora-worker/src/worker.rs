@@ -57,8 +57,9 @@ pub async fn bind(config: WorkerConfig, dependencies: Dependencies) -> Result<Wo
     let listener = TcpListener::bind(config.listen).await.map_err(listen_error)?;
     let address = listener.local_addr().map_err(listen_error)?;
     let leader = LeaderConfig::new(config.limits.clone(), config.host.clone());
-    let cluster =
-        IncusCluster::new(&config.incus, access, config.host_names()).in_lab(config.providers.allow_lab);
+    let cluster = IncusCluster::new(&config.incus, access, config.host_names())
+        .in_lab(config.providers.allow_lab)
+        .with_mac_addresses(config.mac_addresses.clone());
     let bmc_map = MapFile::new(config.bmc_map.clone(), config.providers.lab_san_vms.clone());
     let context = WorkerContext {
         clock: dependencies.clock,

@@ -269,3 +269,18 @@ async fn a_large_list_is_read() {
     assert!(body.len() > 8 << 20, "{}", body.len());
     assert_eq!(parse_instances(body).await.unwrap().instances.len(), 4000);
 }
+
+#[tokio::test]
+async fn generated_and_configured_mac_addresses_are_read() {
+    let mut entry = instance("s1");
+    entry["config"] = json!({
+        "volatile.eth0.hwaddr": "10:66:6a:00:00:01", "volatile.eth0.last_state.hwaddr": "02:00:00:00:00:09",
+        "volatile.eth2.hwaddr": 5, "user.hwaddr": "02:00:00:00:00:08",
+    });
+    entry["devices"] =
+        json!({"eth1": {"type": "nic", "hwaddr": "10:66:6A:00:00:02"}, "root": {"type": "disk"}});
+    assert_eq!(
+        Vec::from_iter(config(&entry).await.mac_addresses),
+        ["10:66:6a:00:00:01", "10:66:6a:00:00:02"]
+    );
+}

@@ -20,6 +20,7 @@ pub(super) use self::reader::SharedCatalog;
 use self::valve_gap::NetworkKey;
 use super::cluster::{ClusterSource as _, IncusCluster};
 use crate::iso_volumes::AttachedVolume;
+use crate::shared_state::lock;
 
 /// Incus' memory limit for a virtual machine that sets none.
 const DEFAULT_VM_MEMORY: u64 = 1 << 30;
@@ -33,10 +34,28 @@ impl IncusCluster {
         self
     }
 
+    /// Sets the host's MAC addresses, by which each list of instances is searched for the host itself.
+    pub(crate) fn with_mac_addresses(mut self, addresses: Vec<String>) -> Self {
+        self.mac_addresses = addresses;
+        self
+    }
+
+    /// Remembers the instance that has one of the host's MAC addresses. A list that lacks its settings changes nothing.
+    fn find_own_instance(&self, instances: &[apelora_incus::Instance]) {
+        let is_own =
+            |config: &InstanceConfig| self.mac_addresses.iter().any(|it| config.mac_addresses.contains(it));
+        // A stopped copy may have the same address.
+        let mut running = instances.iter().filter(|instance| instance.status == "Running");
+        if let Some(own) = running.find(|instance| instance.config.as_ref().is_some_and(is_own)) {
+            *lock(&self.own_instance) = Some(format!("{}/{}", own.project, own.name));
+        }
+    }
+
     pub(super) async fn list_instances(&self, deadline: Instant) -> Result<Listing, String> {
         let Some(client) = self.client() else { return Err("there is no endpoint".into()) };
         let InstanceList { instances, unnamed } =
             client.instances(deadline).await.map_err(|err| err.to_string())?;
+        self.find_own_instance(&instances);
         let attested = &self.config.shared_pools;
         let catalog = self.catalog.refresh(&client, &instances, attested).await;
         let checks =

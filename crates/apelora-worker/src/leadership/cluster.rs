@@ -80,6 +80,10 @@ pub(crate) trait ClusterSource: Send + Sync {
     fn layout(&self) -> Layout {
         Layout::default()
     }
+    /// Returns the instance that this worker runs in, as `project/name`. Only a list of instances reveals it.
+    fn own_instance(&self) -> Option<String> {
+        None
+    }
     /// Returns the member of the latest list that has the name or the IP address `host`.
     fn member_at(&self, _host: &str) -> Option<MemberName> {
         None
@@ -103,6 +107,10 @@ pub(crate) struct IncusCluster {
     /// The names of this host.
     host_names: Vec<String>,
     table: Mutex<EndpointTable>,
+    /// The MAC addresses of this host.
+    pub(super) mac_addresses: Vec<String>,
+    /// The instance that this host is, as `project/name`.
+    pub(super) own_instance: Mutex<Option<String>>,
     pub(super) catalog: SharedCatalog,
     /// The hardware UUID and boot time that each member has reported since it came Online.
     pub(super) reports: ReportCache,
@@ -178,6 +186,8 @@ impl IncusCluster {
             config: config.clone(),
             host_names,
             table: Mutex::new(EndpointTable { endpoints, ..EndpointTable::default() }),
+            mac_addresses: Vec::new(),
+            own_instance: Mutex::default(),
             catalog: SharedCatalog::default(),
             reports: ReportCache::default(),
             connector,
@@ -413,6 +423,10 @@ impl ClusterSource for IncusCluster {
             host.parse().map_or_else(|_| self.member_at(host), listed_at)
         });
         Layout { incus_quorum: lock(&self.table).quorum.clone(), ..layout }
+    }
+
+    fn own_instance(&self) -> Option<String> {
+        lock(&self.own_instance).clone()
     }
 
     fn set_lease_on(&self, is_on: bool) {

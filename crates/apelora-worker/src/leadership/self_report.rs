@@ -129,6 +129,7 @@ async fn report(
     let report = WorkerReport {
         upkeep,
         host,
+        instance: context.cluster.own_instance(),
         dry_run: config.own_mode().is_dry_run(enabled),
         own_mode: Some(config.own_mode()),
         competes: state.competes,

@@ -143,6 +143,7 @@ pub(super) fn worker_config(
     WorkerConfig {
         listen: settings.worker.worker_listen,
         node_name: Some(system::host_name()),
+        mac_addresses: system::mac_addresses(),
         limits: settings.limits,
         incus: settings.incus,
         bmc_map: settings.bmcs.bmc_map,

@@ -23,6 +23,9 @@ use crate::config::{ClusterAccess, IncusConfig};
 use crate::leadership::tests::harness::{Harness, MEMBERS, TestWorker, wait_secs};
 use crate::leadership::{ClusterSource, IncusCluster};
 
+/// The MAC address of the worker's host.
+pub(super) const WORKER_MAC: &str = "10:66:6a:00:00:01";
+
 /// Describes an instance of the project `default` that runs on `member`.
 pub(super) fn plan(name: &str, member: &str) -> InstancePlan {
     InstancePlan::new("default", name, member)
@@ -101,7 +104,8 @@ impl RecoveryHarness {
             identity: Some(Arc::clone(&self.identity)),
         };
         let dial = Arc::new(MemoryDial(Arc::clone(&self.cluster)));
-        Box::new(IncusCluster::with_dial(dial, &config, access, vec!["worker".into()]))
+        let cluster = IncusCluster::with_dial(dial, &config, access, vec!["worker".into()]);
+        Box::new(cluster.with_mac_addresses(vec![WORKER_MAC.to_owned()]))
     }
 
     /// Starts a worker.

@@ -4,7 +4,7 @@ use apelora_fencing::OpenEnum;
 use apelora_fencing::layout::Service;
 use apelora_lab::incus::{InstancePlan, PoolPlan, RequestFault};
 
-use super::harness::RecoveryHarness;
+use super::harness::{RecoveryHarness, WORKER_MAC};
 use super::outcomes::container;
 use super::slow_members::slow;
 use crate::leadership::tests::harness::wait_secs;
@@ -161,5 +161,17 @@ async fn each_distinct_ovn_host_is_one_voter() {
         let _worker = lab.start_settled_worker().await;
         let quorum = lab.harness.status().layout.ovn_quorum;
         assert_eq!(quorum.map(|it| (it.voters.len(), it.external_voters)), expected, "{value}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn worker_finds_its_own_instance_by_mac_address() {
+    for (address, expected) in [(WORKER_MAC, Some("default/tools")), ("10:66:6a:00:00:02", None)] {
+        let nic = [("type", "nic"), ("network", "incusbr0"), ("hwaddr", address)];
+        let lab =
+            RecoveryHarness::new(&[container("web"), container("tools").with_device("eth0", &nic)]).await;
+        let cluster = lab.endpoints();
+        cluster.instances(tokio::time::Instant::now() + std::time::Duration::from_secs(30)).await.unwrap();
+        assert_eq!(cluster.own_instance().as_deref(), expected);
     }
 }
