@@ -76,12 +76,9 @@ fn not_joined(survey: &Survey, serving: &str) -> (String, Option<String>) {
             format!("{works} MariaDB cannot start on this host: {problem}."),
             Some(STATUS_COMMAND.to_owned()),
         ),
-        None => (
-            format!(
-                "{works} this host has not joined it. If that lasts, check TCP ports 4567, 4568 and 4444."
-            ),
-            Some("journalctl -u mariadb".to_owned()),
-        ),
+        None => {
+            (format!("{works} this host is still joining it, through TCP ports 4567, 4568 and 4444."), None)
+        }
     }
 }
 
