@@ -21,6 +21,8 @@ pub enum Action {
     Wait,
     /// Store a hold, and then kill MariaDB. Unlike a clean stop, a kill gives no quorum to the nodes that remain.
     Hold,
+    /// Kill MariaDB, because it is stuck in a component without data. See [`crate::Record::is_unproven`].
+    Restart,
     /// Let MariaDB start as usual.
     Release,
     /// Propose this attempt, or consent to it.
@@ -33,8 +35,8 @@ pub enum Action {
 
 /// Returns the agent's next step.
 ///
-/// `waited` is how long the same hosts have been reachable without a primary component, counted from the last start
-/// with a bootstrap if that is later. No safety property depends on it. `new_id` is used for a new attempt.
+/// `waited` is how long the same hosts have been reachable and this node has been down, counted from its bootstrap or
+/// from the last change of another host's primary component if that is later. No safety property depends on it. `new_id` is used for a new attempt.
 pub fn next_action(survey: &Survey, waited: Duration, new_id: AttemptId) -> Action {
     let record = &survey.own.record;
     if record.hold == Some(Hold::Bootstrapping) && survey.own.node != Node::Stopped {
@@ -55,6 +57,9 @@ pub fn next_action(survey: &Survey, waited: Duration, new_id: AttemptId) -> Acti
         Situation::Serving(_) | Situation::Blocked { is_measured: false, .. } if record.hold.is_some() => {
             Action::Release
         }
+        Situation::Serving(host) if is_stuck_beside(survey, host) && waited >= ALL_HOSTS_WAIT => {
+            Action::Restart
+        }
         Situation::Measurable { missing } if !missing.contains(&survey.address) && has_waited(&missing) => {
             match record.hold {
                 None | Some(Hold::Requested) => Action::Hold,
@@ -66,6 +71,13 @@ pub fn next_action(survey: &Survey, waited: Duration, new_id: AttemptId) -> Acti
         }
         _ => Action::Wait,
     }
+}
+
+/// Whether this node has joined another component than that of the `serving` host. A joiner has its donor's view.
+fn is_stuck_beside(survey: &Survey, serving: IpAddr) -> bool {
+    let (own, other) = (&survey.own, survey.report(serving).and_then(|report| report.view.as_ref()));
+    let views = own.view.as_ref().zip(other);
+    own.node == Node::Down && views.is_some_and(|(view, other)| own.record.is_unproven(view) && view != other)
 }
 
 fn propose(survey: &Survey, missing: BTreeSet<IpAddr>, id: AttemptId) -> Option<Attempt> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::{Answer, Node, Position, Record};
+use crate::{Answer, Node, Position, Record, View};
 
 /// How long a node that was the last to shut down waits for any peer's agent before it starts alone.
 pub const PEER_WAIT: Duration = Duration::from_secs(30);
@@ -34,7 +34,7 @@ pub enum Admission {
     },
 }
 
-/// Decides about a start on the host `own`, whose data are at `position`.
+/// Decides about a start on the host `own`, whose data are at `position`, and which has saved `view`.
 ///
 /// `is_last` says that the node would start alone, as the last one to shut down. `waited` is the time since the first
 /// poll. `peers` is empty on a host without an agent.
@@ -42,11 +42,15 @@ pub fn admit(
     own: IpAddr,
     record: &Record,
     position: Option<&Position>,
+    view: Option<&View>,
     is_last: bool,
     peers: &BTreeMap<IpAddr, Answer>,
     waited: Duration,
 ) -> Admission {
     let mut discard = record.discard();
+    let is_shared =
+        |view| peers.values().filter_map(Answer::report).any(|peer| peer.valid_view() == Some(view));
+    discard.view |= view.is_some_and(|view| record.is_unproven(view) && !is_shared(view));
     let Some(position) = position else { return Admission::Start { discard, needs_backup: false } };
     let cluster = &position.cluster;
     let is_recovered = record.history.is_recovered(cluster);

@@ -99,6 +99,10 @@ pub struct Record {
     pub has_withdrawn: bool,
     /// Whether the saved view is void, because a clean stop has begun. Galera's deletion of the file is not durable.
     pub is_leaving: bool,
+    /// Whether MariaDB has started, but has not been seen serving since.
+    pub is_joining: bool,
+    /// The saved view that MariaDB was started with.
+    pub view_at_start: Option<View>,
     /// Whether the data may have a new cluster id, but not yet the precautions of `apelora db restored`.
     pub needs_precautions: bool,
     /// The recoveries that have changed the cluster's id.
@@ -129,9 +133,18 @@ impl Record {
         }
     }
 
-    /// Returns the view from `gvwstate.dat`, unless it is void.
-    pub fn valid_view(&self, saved: Option<View>) -> Option<View> {
-        saved.filter(|_| !self.discard().view)
+    /// Whether the view from `gvwstate.dat` may be relied on.
+    pub fn is_valid(&self, saved: &View) -> bool {
+        !self.discard().view && !self.is_unproven(saved)
+    }
+
+    /// Whether the node has saved this view while joining, so that the component may have no node with the data.
+    ///
+    /// If the last serving node shuts down just as others connect, Galera marks it as `safe_to_bootstrap`, and also
+    /// leaves the joiners in a primary component, which never serves. Their view proves nothing, and restoring it would
+    /// create a second primary component.
+    pub fn is_unproven(&self, saved: &View) -> bool {
+        self.is_joining && self.view_at_start.as_ref() != Some(saved)
     }
 
     /// What must be deleted from Galera's files before MariaDB starts without a bootstrap.
@@ -143,7 +156,7 @@ impl Record {
     /// Applies the agent's action. The record must be the one that the action was decided on.
     pub fn apply(&mut self, own: IpAddr, action: &Action) {
         match action {
-            Action::Wait => {}
+            Action::Wait | Action::Restart => {}
             Action::Hold => (self.hold, self.problem) = (Some(Hold::Requested), None),
             Action::Release => self.hold = None,
             Action::Consent(attempt) => {
@@ -168,17 +181,18 @@ impl Record {
 
     /// Stores the start gate's measurement, unless the agent has released the hold.
     pub fn measure(&mut self, data: Option<Data>, saved_view: Option<View>) {
-        let view = self.valid_view(saved_view);
+        let view = saved_view.filter(|view| self.is_valid(view));
         self.hold = self.hold.as_ref().map(|_| Hold::Measured(Measurement { data, view }));
     }
 
-    /// Records a start without a bootstrap, after [`Self::discard`] was applied to Galera's files.
-    pub fn start(&mut self, own: IpAddr) {
+    /// Records a start without a bootstrap, after [`Self::discard`] was applied to Galera's files. `view` is what
+    /// `gvwstate.dat` still has.
+    pub fn start(&mut self, own: IpAddr, view: Option<View>) {
         if self.own_attempt(own).is_some() {
             self.end_consent(own);
         }
         self.has_withdrawn = false;
-        self.count_start();
+        self.count_start(view);
     }
 
     /// Records that the data have a new cluster id and the precautions.
@@ -192,7 +206,7 @@ impl Record {
         if let Some(consent) = &mut self.consent {
             consent.is_bootstrapped = true;
         }
-        self.count_start();
+        self.count_start(None);
     }
 
     /// Records that the node is synced with a primary component.
@@ -200,7 +214,7 @@ impl Record {
     /// This ends a consent. If its attempt commits, every primary component descends from that attempt.
     pub fn join(&mut self, own: IpAddr) {
         self.end_consent(own);
-        (self.has_withdrawn, self.needs_precautions) = (false, false);
+        (self.has_withdrawn, self.needs_precautions, self.is_joining) = (false, false, false);
     }
 
     /// Hands the stopped node over to an operator's manual recovery, which overrides any consent.
@@ -211,7 +225,8 @@ impl Record {
         self.starts += 1;
     }
 
-    fn count_start(&mut self) {
+    fn count_start(&mut self, view: Option<View>) {
+        (self.is_joining, self.view_at_start) = (true, view);
         (self.hold, self.problem) = (None, None);
         (self.is_leaving, self.is_settled) = (false, false);
         self.starts += 1;

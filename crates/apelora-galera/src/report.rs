@@ -67,7 +67,7 @@ pub struct Report {
     pub hosts: BTreeSet<IpAddr>,
     /// The state of MariaDB.
     pub node: Node,
-    /// The valid saved view. It can change until MariaDB is held.
+    /// The view in `gvwstate.dat`. It can change until MariaDB is held.
     pub view: Option<View>,
     /// The first two numbers of MariaDB's version.
     pub series: Option<(u32, u32)>,
@@ -77,6 +77,14 @@ pub struct Report {
     pub order: Option<Order>,
     /// The durable state.
     pub record: Record,
+}
+
+impl Report {
+    /// The saved view, if it may be relied on. Only that of a held host is final.
+    pub fn valid_view(&self) -> Option<&View> {
+        let view = self.record.measurement().map_or(self.view.as_ref(), |measured| measured.view.as_ref());
+        view.filter(|view| self.record.is_valid(view))
+    }
 }
 
 /// The result of polling a host.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::view::excludes_other_primary;
-use crate::{Answer, Data, Node, Report, Survey, View};
+use crate::{Answer, Data, Node, Report, Survey};
 
 /// Why a recovery needs an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -153,7 +153,7 @@ fn check_participants(survey: &Survey, missing: &BTreeSet<IpAddr>) -> Result<Con
 fn check_missing(survey: &Survey, missing: &BTreeSet<IpAddr>) -> Result<(), Blocker> {
     let Some(host) = missing.first().filter(|_| survey.order().is_none()) else { return Ok(()) };
     let survivors = || participants(survey, missing).map(|(_, report)| report);
-    let views: Vec<_> = survivors().map(saved_view).collect();
+    let views: Vec<_> = survivors().map(Report::valid_view).collect();
     if missing.len() > 1 {
         Err(Blocker::SeveralMissing)
     } else if !excludes_other_primary(&views) {
@@ -165,12 +165,6 @@ fn check_missing(survey: &Survey, missing: &BTreeSet<IpAddr>) -> Result<(), Bloc
     } else {
         Ok(())
     }
-}
-
-/// A host's valid saved view. Only that of a held host is final.
-fn saved_view(report: &Report) -> Option<&View> {
-    let view = report.record.measurement().map_or(report.view.as_ref(), |measured| measured.view.as_ref());
-    view.filter(|_| !report.record.discard().view)
 }
 
 /// Chooses the host whose data are the newest. Every host that sees the same reports chooses the same one.

@@ -18,6 +18,7 @@ const FLAG: &str = "safe_to_bootstrap:";
 const LEFT: &str = "apelora-left";
 
 /// MariaDB's directories. They differ between distributions.
+#[derive(Clone)]
 pub(super) struct DataDirectory {
     path: PathBuf,
     /// The directory of MariaDB's socket, to which its user may write.

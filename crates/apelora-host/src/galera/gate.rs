@@ -113,7 +113,7 @@ impl Gate<'_> {
 
     /// Prepares an ordinary start. Returns `None` if the agent has requested a hold meanwhile.
     fn admit(&self) -> Result<Option<Start>, CommandError> {
-        let position = self.data.measure()?.map(|data| data.position);
+        let (position, view) = (self.data.measure()?.map(|data| data.position), self.data.view()?);
         let (peers, began) = (Peers::of(self.galera)?, Instant::now());
         let is_last = self.decide_start()?.alone_from.is_some();
         let mut has_logged = false;
@@ -123,7 +123,15 @@ impl Gate<'_> {
             if record.hold.is_some() {
                 return Ok(None);
             }
-            match admit(self.galera.address, &record, position.as_ref(), is_last, &answers, began.elapsed()) {
+            match admit(
+                self.galera.address,
+                &record,
+                position.as_ref(),
+                view.as_ref(),
+                is_last,
+                &answers,
+                began.elapsed(),
+            ) {
                 Admission::Start { discard, needs_backup } => break (discard, needs_backup),
                 Admission::Diverged(host) => {
                     return Err(CommandError::escaped(format_args!(
@@ -147,12 +155,13 @@ impl Gate<'_> {
             write_file(&path, format!("{position}\n").as_bytes(), None).map_err(at(&path))?;
         }
         let start = if decision.alone_from.is_some() { Start::Bootstrap } else { Start::Join };
+        let view = self.data.view()?;
         self.galera.update(|record| {
             let needed = record.discard();
             let may_start =
                 record.hold.is_none() && needed.view <= discard.view && needed.flag <= discard.flag;
             may_start.then(|| {
-                record.start(self.galera.address);
+                record.start(self.galera.address, view);
                 start
             })
         })

@@ -2,6 +2,8 @@
 
 use std::fs::{self, File};
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use apelora_galera::{Node, Order, Report};
 
@@ -40,16 +42,39 @@ pub(crate) fn kill() {
     drop(programs::systemctl(&["kill", "--kill-who=main", "--signal=KILL", MARIADB]));
 }
 
+/// What the installed `mariadbd` says about itself.
+#[derive(Clone)]
+struct Installed {
+    directory: DataDirectory,
+    series: Option<mariadb::Series>,
+}
+
+impl Installed {
+    /// Caches the answer for a minute. During an outage, every host requests a report each second.
+    fn read() -> Result<Self, CommandError> {
+        static CACHE: Mutex<Option<(Instant, Installed)>> = Mutex::new(None);
+        let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+        let cached = match cache.take().filter(|(read_at, _)| read_at.elapsed() < Duration::from_secs(60)) {
+            Some(cached) => cached,
+            None => {
+                (Instant::now(), Self { directory: DataDirectory::find()?, series: mariadb::installed() })
+            }
+        };
+        Ok(cache.insert(cached).1.clone())
+    }
+}
+
 impl Galera {
     /// Reads this host's state. `is_in_setup` says that `apelora setup` is running, which includes a restore.
     pub(crate) fn report(&self, is_in_setup: bool) -> Result<Report, CommandError> {
         let record = self.record()?;
         let node = query_node().unwrap_or_else(|| Node::of_unit(&programs::property(MARIADB, "ActiveState")));
+        let Installed { directory, series } = Installed::read()?;
         let mut report = Report {
             hosts: self.hosts.clone(),
             node,
-            view: None,
-            series: None,
+            view: directory.view()?,
+            series,
             allows_missing_host: false,
             order: self.order(),
             record,
@@ -60,8 +85,6 @@ impl Galera {
         if let Some(reason) = self.busy_reason(is_in_setup) {
             report.node = Node::Busy(reason.to_owned());
         }
-        report.view = report.record.valid_view(DataDirectory::find()?.view()?);
-        report.series = mariadb::installed();
         report.allows_missing_host = Settings::read(&self.installation).is_ok_and(|settings| {
             settings
                 .get("database_recover_without_host")

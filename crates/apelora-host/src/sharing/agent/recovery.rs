@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use apelora_fencing::upkeep::DatabaseOutage;
-use apelora_galera::{Action, Blocker, Diagnosis, Node, Report, Situation, Survey, diagnose, next_action};
+use apelora_galera::{
+    Action, Blocker, Diagnosis, Node, Report, Situation, Survey, View, diagnose, next_action,
+};
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -42,6 +44,8 @@ struct Recovery {
 struct Wait {
     silent: BTreeSet<IpAddr>,
     is_bootstrapped: bool,
+    /// The saved views of a serving host and of this one.
+    views: Option<[Option<View>; 2]>,
 }
 
 pub(super) async fn run(agent: Arc<Agent>) {
@@ -73,23 +77,35 @@ impl Recovery {
     /// Returns the pause before the next step.
     async fn step(&mut self, agent: &Agent) -> Result<Duration, CommandError> {
         let Some(galera) = Galera::find(&agent.files.installation)? else { return Ok(self.idle(agent)) };
-        let own = block_in_place(|| galera.report(agent.is_in_setup()))?;
-        let is_serving = matches!(own.node, Node::Serving(_)) && own.record.hold.is_none();
-        let knows_peers = own.record.gated_peers.len() + 1 == own.hosts.len();
-        if is_serving && knows_peers && self.surveyed_at.is_some_and(|at| at.elapsed() < PEER_INTERVAL) {
+        if block_in_place(|| self.has_nothing_to_do(&galera))? {
             return Ok(self.idle(agent));
         }
+        let own = block_in_place(|| galera.report(agent.is_in_setup()))?;
+        let is_serving = matches!(own.node, Node::Serving(_));
         let peers = Peers::new(agent.link.clone(), &agent.joined());
         let survey = Survey { address: galera.address, own, peers: peers.poll(galera.other_hosts()).await };
         self.surveyed_at = Some(Instant::now());
         let action = next_action(&survey, self.waited(&survey), u64::from_le_bytes(system::random()?));
         block_in_place(|| act(&galera, &survey, &action))?;
+        if action == Action::Restart {
+            self.waiting = None;
+        }
         if is_serving {
             return Ok(self.idle(agent));
         }
         let diagnosis = self.publishable(diagnose(&survey, &|host| peers.name(host)));
         block_in_place(|| galera.write_outage(&outage(diagnosis)))?;
         Ok(OUTAGE_INTERVAL)
+    }
+
+    /// Whether the node is serving, and no survey is due. This is much cheaper than a report.
+    fn has_nothing_to_do(&self, galera: &Galera) -> Result<bool, CommandError> {
+        let record = galera.record()?;
+        let knows_peers = record.gated_peers.len() + 1 == galera.hosts.len();
+        let interval = if knows_peers { PEER_INTERVAL } else { 2 * IDLE_INTERVAL };
+        Ok(record.hold.is_none()
+            && self.surveyed_at.is_some_and(|at| at.elapsed() < interval)
+            && matches!(node::query_node(), Some(Node::Serving(_))))
     }
 
     fn idle(&mut self, agent: &Agent) -> Duration {
@@ -99,14 +115,15 @@ impl Recovery {
         IDLE_INTERVAL
     }
 
-    /// How long the same hosts have been reachable without a primary component.
+    /// How long the [`Wait`] has been the same.
     fn waited(&mut self, survey: &Survey) -> Duration {
         let is_bootstrapped = survey.own.record.consent.as_ref().is_some_and(|it| it.is_bootstrapped);
-        let wait = Wait { silent: survey.silent(), is_bootstrapped };
+        let serving = survey.serving().and_then(|host| survey.report(host));
+        let views = serving.map(|report| [report.view.clone(), survey.own.view.clone()]);
+        let wait = Wait { silent: survey.silent(), is_bootstrapped, views };
         let restarts = matches!(
             Situation::of(survey),
-            Situation::Serving(_)
-                | Situation::Blocked { blocker: Blocker::Stopped(_) | Blocker::Busy(..), .. }
+            Situation::Blocked { blocker: Blocker::Stopped(_) | Blocker::Busy(..), .. }
         );
         let since = self.waiting.take().filter(|(known, _)| *known == wait && !restarts);
         let (_, since) = self.waiting.insert(since.unwrap_or((wait, Instant::now())));
@@ -146,6 +163,10 @@ fn act(galera: &Galera, survey: &Survey, action: &Action) -> Result<(), CommandE
             if survey.own.record.hold.is_none() {
                 warn!(target: LOG, "the database has no primary component; stopping MariaDB to read its position");
             }
+            node::kill();
+        }
+        Action::Restart => {
+            warn!(target: LOG, "MariaDB is stuck in a component without data; restarting it");
             node::kill();
         }
         Action::Release => info!(target: LOG, "MariaDB may start again"),
