@@ -36,7 +36,7 @@ class OutageLab(Lab):
             self.receivers.append(self.receive_on(host))
             self.on(host, "systemctl", "enable", "--now", "apelora-server")
         self.healthy()
-        self.on(1, "apelora", "notify", "add", "json", f"http://127.0.0.1:{RECEIVER_PORT}/")
+        self.on(1, "apelora", "notify", "add", "ntfy", f"http://127.0.0.1:{RECEIVER_PORT}/outages")
         self.sql(1, "CREATE TABLE writes (id INT PRIMARY KEY)")
         self.writer, self.primaries = Writer(self), Primaries(self)
         self.observers = [self.writer, self.primaries]
