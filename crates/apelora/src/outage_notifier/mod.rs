@@ -160,7 +160,7 @@ impl OutageNotifier {
                 let (name, id) = (&target.name, &message.id);
                 match &result {
                     Ok(answer) => {
-                        info!(target = name, id, answer, "a database outage notification was delivered")
+                        info!(target = name, id, answer, "a database outage notification was delivered");
                     }
                     Err(Failure { cause, .. }) => {
                         warn!(target = name, id, cause, "a database outage notification was not delivered");
