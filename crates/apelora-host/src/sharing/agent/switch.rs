@@ -9,6 +9,7 @@ use tracing::{info, warn};
 use super::{Agent, lock};
 use crate::command_error::CommandError;
 use crate::local::join_file::refresh_join_file;
+use crate::local::notification_files::NotificationFile;
 use crate::local::programs::{self, SERVER, WORKER};
 use crate::local::snapshot::Snapshot;
 use crate::sharing::install::{Install, drop_copies};
@@ -76,6 +77,7 @@ impl Agent {
     /// Stops the services and the database, and deletes the copies of secrets that are no part of a version.
     fn give_up_worker(&self) -> Result<(), CommandError> {
         programs::systemctl(&["disable", "--now", WORKER, SERVER])?;
+        NotificationFile::remove_all(&self.files.installation)?;
         if Snapshot::read(&self.files)?.galera.is_some() {
             programs::galera(&["leave"])?;
         }
