@@ -19,14 +19,13 @@ pub struct View {
 }
 
 impl View {
-    /// Parses `gvwstate.dat`. Returns `None` unless the file is complete and names its own node as a member.
+    /// Parses `gvwstate.dat`. Returns `None` unless the file is complete.
+    ///
+    /// Its `my_uuid` is of no use: Galera changes that at each start, and it then matches no member.
     pub fn parse(gvwstate: &str) -> Option<Self> {
         let values = |name| gvwstate.lines().filter_map(move |line| line.strip_prefix(name)).map(str::trim);
-        let own = values("my_uuid:").next()?;
-        let is_member = values("member:").any(|member| member.split_whitespace().next() == Some(own));
-        let is_complete = values("#vwend").next().is_some();
         let view = Self { id: values("view_id:").next()?.to_owned(), size: values("member:").count() };
-        (is_member && is_complete).then_some(view)
+        (view.size > 0 && values("#vwend").next().is_some()).then_some(view)
     }
 }
 

@@ -252,7 +252,9 @@ class Primaries(threading.Thread):
 
     def check_precautions(self, host, cluster):
         if cluster not in self.clusters:
-            rows = self.lab.sql(host, "SELECT action, evidence FROM apelora_audit WHERE action LIKE 'database.re%' ORDER BY seq")
+            rows = self.lab.sql(
+                host, "SELECT action, evidence FROM apelora_audit WHERE action LIKE 'database.re%' ORDER BY seq"
+            )
             newest = [(action, cluster in evidence) for action, evidence in rows[-2:]]
             if newest != [("database.restored", False), ("database.recovered", True)]:
                 self.problems.append(f"h{host} serves the cluster {cluster} without the precautions")

@@ -100,7 +100,11 @@ def overlapping_restarts_end_within_two_minutes(lab):
 
 
 def all_hosts_return_after_a_shutdown_without_quorum(lab):
-    recoveries, restores, since = lab.audited("database.recovered"), lab.audited("database.restored"), len(lab.notifications)
+    recoveries, restores, since = (
+        lab.audited("database.recovered"),
+        lab.audited("database.restored"),
+        len(lab.notifications),
+    )
     shut_down_without_quorum(lab)
     lab.power_on(*lab.hosts)
     print(f"# healthy {lab.healthy():.0f} s after the boot")
@@ -351,4 +355,6 @@ def seeded_round(lab, seed):
     elif ending != "works":
         ending = "notified"
     saved = finish(lab, missing)
-    print(f"# round {seed}: {outage.__name__}, missing {missing}: {ending} after {took:.0f} s; {saved} writes in a backup")
+    print(
+        f"# round {seed}: {outage.__name__}, missing {missing}: {ending} after {took:.0f} s; {saved} writes in a backup"
+    )

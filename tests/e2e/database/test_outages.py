@@ -1,4 +1,4 @@
-"""Collects outages.py. APELORA_OUTAGES replaces the long stories, such as "cases 3:1-10 5:7-7" (HOSTS:FIRST-LAST seed)."""
+"""Collects outages.py. APELORA_OUTAGES replaces the long stories, as in "cases 3:1-10" (HOSTS:FIRST-LAST seed)."""
 
 import functools
 import os

@@ -186,10 +186,13 @@ impl Gate<'_> {
         let server = PrivateServer::without_replication(&self.data)?;
         let dumped =
             programs::run(galera_command(&["dump"]).arg(&file).arg("apelora").arg(&server.socket), "");
+        // The problem is reported to other hosts, so it must not change with each attempt's file name.
         server.stop().and(dumped).map_err(|error| {
-            CommandError::Failed(format!(
-                "its data must be backed up before it may rejoin, and that fails: {error}"
-            ))
+            (self.log)(&error.to_string());
+            CommandError::escaped(
+                "its data must be backed up in /var/backups/apelora before it may rejoin, and that fails; see \
+                 `journalctl -u mariadb`",
+            )
         })?;
         let replaced = self.galera.update(|record| {
             let is_replaced = |old: &Backup| {

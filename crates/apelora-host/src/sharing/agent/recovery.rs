@@ -35,8 +35,8 @@ const DIAGNOSIS_DELAY: Duration = Duration::from_secs(15);
 struct Recovery {
     surveyed_at: Option<Instant>,
     waiting: Option<(Wait, Instant)>,
-    published: Option<Diagnosis>,
-    candidate: Option<(Diagnosis, Instant)>,
+    /// The published diagnosis, and when it was last true.
+    published: Option<(Diagnosis, Instant)>,
 }
 
 /// What the agent is waiting under. A change restarts the wait.
@@ -130,19 +130,19 @@ impl Recovery {
         since.elapsed()
     }
 
-    /// Returns the diagnosis to publish: the previous one, until a new one has lasted for [`DIAGNOSIS_DELAY`].
+    /// Returns the diagnosis to publish: the previous one, until it has been outdated for [`DIAGNOSIS_DELAY`].
     fn publishable(&mut self, diagnosis: Diagnosis) -> Diagnosis {
-        let candidate = self.candidate.take().filter(|(known, _)| *known == diagnosis);
-        let (_, since) = self.candidate.insert(candidate.unwrap_or((diagnosis.clone(), Instant::now())));
-        match &self.published {
-            Some(published) if *published == diagnosis || since.elapsed() < DIAGNOSIS_DELAY => {
-                published.clone()
+        match &mut self.published {
+            Some((published, confirmed_at)) if *published == diagnosis => *confirmed_at = Instant::now(),
+            Some((published, confirmed_at)) if confirmed_at.elapsed() < DIAGNOSIS_DELAY => {
+                return published.clone();
             }
             _ => {
                 info!(target: LOG, cause = diagnosis.cause, command = diagnosis.command, "this host has no database");
-                self.published.insert(diagnosis).clone()
+                self.published = Some((diagnosis.clone(), Instant::now()));
             }
         }
+        diagnosis
     }
 }
 
