@@ -10,7 +10,7 @@ use crate::{Answer, Node, Position, Record, View};
 pub const PEER_WAIT: Duration = Duration::from_secs(30);
 
 /// What to delete from Galera's files, so that the node cannot form a primary component by itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Discard {
     /// The saved view, `gvwstate.dat`.
     pub view: bool,
@@ -63,7 +63,9 @@ pub fn admit(
     let mut is_contained = false;
     for (&host, peer) in peers.iter().filter_map(|(host, answer)| Some((host, answer.report()?))) {
         let history = &peer.record.history;
-        let is_left_out = peer.record.consent.as_ref().is_some_and(|it| it.attempt.missing.contains(&own));
+        // An order counts before any consent does: its attempt may commit before this node serves.
+        let is_left_out = peer.record.consent.as_ref().is_some_and(|it| it.attempt.missing.contains(&own))
+            || peer.order.as_ref().is_some_and(|order| order.lost.contains(&own));
         let mut is_superseded = is_left_out || history.is_superseded(cluster);
         if let Node::Serving(current) = &peer.node {
             if is_recovered && !history.descends(&current.cluster, cluster) {
