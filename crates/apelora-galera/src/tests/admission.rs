@@ -118,3 +118,12 @@ fn recovered_node_is_not_overwritten_by_another_history() {
     assert_eq!(decision(false, Duration::MAX, in_other_cluster), Admission::Diverged(host(1)));
     assert_eq!(decision(false, Duration::MAX, isolated), Admission::Wait);
 }
+
+#[test]
+fn view_saved_while_joining_is_kept_only_if_a_peer_relies_on_it() {
+    fn joined(site: &mut Site, numbers: &[u8]) {
+        numbers.iter().for_each(|&number| site.report(number).record.start(host(number), None));
+    }
+    assert_eq!(decision(false, Duration::ZERO, |site| joined(site, &[2, 3])), start(NOTHING, true));
+    assert_eq!(decision(false, Duration::ZERO, |site| joined(site, &[1, 2, 3])), start(VIEW, true));
+}

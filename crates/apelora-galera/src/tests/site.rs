@@ -2,8 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Duration;
 
-use crate::{Answer, Data, Fork, Node, Order, Position, Record, Report, Survey, View};
+use crate::{
+    Action, Answer, Attempt, Data, Fork, Hold, Node, Order, Position, Record, Report, Survey, View,
+    next_action,
+};
 
 pub(super) fn host(number: u8) -> IpAddr {
     IpAddr::from([10, 0, 0, number])
@@ -71,5 +75,27 @@ impl Site {
         let mut peers = self.answers.clone();
         let own = peers.remove(&host(number)).unwrap().report().unwrap().clone();
         Survey { address: host(number), own, peers }
+    }
+
+    /// Performs one step of a host's agent, and lets its gate measure after a hold.
+    pub(super) fn step(&mut self, number: u8, waited: Duration) -> Action {
+        let (survey, data) = (self.survey(number), self.data.get(&host(number)).cloned());
+        let id = 100 * u64::from(number) + survey.own.record.ended.len() as u64;
+        let (action, record) = (next_action(&survey, waited, id), &mut self.report(number).record);
+        record.apply(host(number), &action);
+        if record.hold == Some(Hold::Requested) {
+            record.enter_gate(host(number));
+            record.measure(data, survey.own.view);
+        }
+        action
+    }
+
+    /// Runs all agents in turn. Returns the attempt that is bootstrapped, if any is.
+    pub(super) fn run(&mut self, waited: Duration) -> Option<Attempt> {
+        let numbers = (1..).zip(self.answers.values()).filter(|(_, answer)| answer.report().is_some());
+        let numbers: Vec<u8> = numbers.map(|(number, _)| number).collect();
+        let mut turns = numbers.iter().cycle().take(10 * numbers.len());
+        let &proposer = turns.find(|&&number| self.step(number, waited) == Action::Bootstrap)?;
+        self.report(proposer).record.own_attempt(host(proposer)).cloned()
     }
 }
