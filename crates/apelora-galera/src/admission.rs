@@ -66,7 +66,9 @@ pub fn admit(
         // An order counts before any consent does: its attempt may commit before this node serves.
         let is_left_out = peer.record.consent.as_ref().is_some_and(|it| it.attempt.missing.contains(&own))
             || peer.order.as_ref().is_some_and(|order| order.lost.contains(&own));
-        let mut is_superseded = is_left_out || history.is_superseded(cluster);
+        // A peer that was recovered from older data does not know this node's cluster, but has replaced it all the same.
+        let is_rival = history.latest().is_some_and(|latest| !record.history.descends(cluster, latest));
+        let mut is_superseded = is_left_out || is_rival || history.is_superseded(cluster);
         if let Node::Serving(current) = &peer.node {
             if is_recovered && !history.descends(&current.cluster, cluster) {
                 return Admission::Diverged(host);

@@ -76,6 +76,11 @@ impl History {
         self.0.iter().any(|fork| fork.from.cluster == cluster)
     }
 
+    /// The cluster that the last recovery has created.
+    pub(crate) fn latest(&self) -> Option<&str> {
+        self.0.last().map(|fork| fork.to.as_str())
+    }
+
     /// Whether `cluster` is `ancestor`, or was derived from it by recoveries.
     pub fn descends(&self, cluster: &str, ancestor: &str) -> bool {
         cluster == ancestor || self.ancestry(cluster).any(|from| from.cluster == ancestor)

@@ -127,3 +127,14 @@ fn view_saved_while_joining_is_kept_only_if_a_peer_relies_on_it() {
     assert_eq!(decision(false, Duration::ZERO, |site| joined(site, &[2, 3])), start(NOTHING, true));
     assert_eq!(decision(false, Duration::ZERO, |site| joined(site, &[1, 2, 3])), start(VIEW, true));
 }
+
+#[test]
+fn node_cannot_form_a_primary_component_beside_another_recovery() {
+    let rival = |site: &mut Site| {
+        site.recovered(3, "y");
+        site.recovered(1, "z");
+    };
+    let same = |site: &mut Site| [1, 3].into_iter().for_each(|number| site.recovered(number, "y"));
+    assert_eq!(decision(true, Duration::ZERO, rival), start(BOTH, true));
+    assert_eq!(decision(true, Duration::ZERO, same), start(NOTHING, false));
+}
