@@ -18,8 +18,6 @@ pub struct Diagnosis {
     pub cause: String,
     /// The command that an operator must run. `None` if the hosts will recover by themselves.
     pub command: Option<String>,
-    /// Whether other hosts have a working database.
-    pub works_elsewhere: bool,
 }
 
 /// Explains a survey. `name` returns the name of a host for people.
@@ -31,7 +29,9 @@ pub fn diagnose(survey: &Survey, name: &dyn Fn(IpAddr) -> String) -> Diagnosis {
         | Situation::Ready { missing, .. } => missing | &survey.silent(),
         Situation::Serving(_) | Situation::InProgress => survey.silent(),
     };
-    let problem = survey.reports().find_map(|(host, report)| Some((host, report.record.problem.as_ref()?)));
+    // Only a proposer's gate can block a recovery. The agents hold every other one.
+    let mut proposers = survey.reports().filter(|(host, report)| report.record.own_attempt(*host).is_some());
+    let problem = proposers.find_map(|(host, report)| Some((host, report.record.problem.as_ref()?)));
     let (cause, command) = match (&situation, problem) {
         (Situation::Serving(host), _) => not_joined(survey, &name(*host)),
         (Situation::Blocked { blocker, .. }, _) => blocked(survey, blocker, &missing, name),
@@ -53,7 +53,7 @@ pub fn diagnose(survey: &Survey, name: &dyn Fn(IpAddr) -> String) -> Diagnosis {
     };
     let works_elsewhere = matches!(situation, Situation::Serving(_));
     let cause = if works_elsewhere { cause } else { describe_missing(survey, &missing, name) + &cause };
-    Diagnosis { missing: missing.into_iter().map(name).collect(), cause, command, works_elsewhere }
+    Diagnosis { missing: missing.into_iter().map(name).collect(), cause, command }
 }
 
 fn describe_missing(survey: &Survey, missing: &BTreeSet<IpAddr>, name: &dyn Fn(IpAddr) -> String) -> String {
@@ -99,6 +99,8 @@ fn blocked(
     name: &dyn Fn(IpAddr) -> String,
 ) -> (String, Option<String>) {
     let run = |text: String, command: &str| (text, Some(command.to_owned()));
+    // An order leaves a reachable host without data out by itself, so the command also works on that host.
+    let missing = &missing.iter().copied().filter(|host| survey.report(*host).is_none()).collect();
     match blocker {
         Blocker::SeveralMissing => force("The database is not recovered automatically without several hosts.", missing),
         Blocker::Disabled => force("The setting database_recover_without_host forbids a recovery without it.", missing),
@@ -133,6 +135,11 @@ fn blocked(
         ),
         Blocker::NoData => run(
             "No reachable host has the data. Bring back a host that has them, or restore a backup as restore.md describes."
+                .to_owned(),
+            STATUS_COMMAND,
+        ),
+        Blocker::Diverged if data(&survey.own).is_none() => run(
+            "The other hosts have been through different recoveries. Run this on the one whose data you want to keep."
                 .to_owned(),
             STATUS_COMMAND,
         ),

@@ -161,7 +161,7 @@ impl Record {
             Action::Release => self.hold = None,
             Action::Consent(attempt) => {
                 self.consent = Some(Consent { attempt: attempt.clone(), is_bootstrapped: false });
-                self.has_withdrawn = true;
+                (self.has_withdrawn, self.problem) = (true, None);
             }
             Action::EndConsent => self.end_consent(own),
             Action::Bootstrap => self.hold = Some(Hold::Bootstrapping),

@@ -66,7 +66,30 @@ fn nothing_is_recovered_while_a_host_serves() {
     site.report(3).node = Node::Serving(at("x", 7));
     assert_eq!(site.step(1, Duration::MAX), Action::Release);
     assert_eq!(site.run(Duration::MAX), None);
-    assert!(diagnose(&site.survey(1), &|host| host.to_string()).works_elsewhere);
+    assert!(
+        diagnose(&site.survey(1), &|host| host.to_string())
+            .cause
+            .starts_with("The database works on 10.0.0.3")
+    );
+}
+
+#[test]
+fn command_works_on_a_host_without_data() {
+    let lose_data = |site: &mut Site| {
+        site.data.remove(&host(1));
+        site.report(2).allows_missing_host = false;
+    };
+    check_blocked(lose_data, &[(|_| {}, Blocker::Disabled, FORCE)]);
+}
+
+#[test]
+fn only_the_problem_of_a_proposer_needs_an_operator() {
+    let mut site = Site::after_power_cut(&[7, 9, 8]);
+    site.report(3).record.problem = Some("its backup fails".to_owned());
+    assert_eq!(command(&site), None);
+    site.run(Duration::MAX).unwrap();
+    site.report(2).record.problem = Some("its disk is full".to_owned());
+    assert_eq!(command(&site).as_deref(), Some(STATUS_COMMAND));
 }
 
 #[test]

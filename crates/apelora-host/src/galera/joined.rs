@@ -54,10 +54,13 @@ pub fn before_stop(galera: &Galera) -> Result<(), CommandError> {
 fn end_consent(galera: &Galera, record: &Record) -> Result<Option<Position>, CommandError> {
     let Some(Node::Serving(position)) = node::query_node() else { return Ok(None) };
     galera.update(|now| {
-        (now.starts == record.starts && now.hold.is_none()).then(|| {
-            now.join(galera.address);
-            position
-        })
+        let is_same_start = now.starts == record.starts && now.hold.is_none();
+        (is_same_start && now.consent == record.consent && now.has_withdrawn == record.has_withdrawn).then(
+            || {
+                now.join(galera.address);
+                position
+            },
+        )
     })
 }
 

@@ -87,7 +87,6 @@ pub fn explain(galera: &Galera) -> Result<Option<Diagnosis>, CommandError> {
         missing: Vec::new(),
         cause: format!("MariaDB cannot start on this host: {problem}."),
         command: None,
-        works_elsewhere: false,
     }))
 }
 

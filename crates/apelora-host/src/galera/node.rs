@@ -11,6 +11,7 @@ use super::data_directory::DataDirectory;
 use super::{Galera, SOCKET};
 use crate::command_error::CommandError;
 use crate::config::truth;
+use crate::local::files::{at, optional};
 use crate::local::mariadb;
 use crate::local::programs::{self, MARIADB, command};
 use crate::local::settings::Settings;
@@ -34,6 +35,16 @@ pub(super) fn query_status(socket: &Path) -> Result<String, CommandError> {
 /// The state of MariaDB, if it answers.
 pub(crate) fn query_node() -> Option<Node> {
     query_status(Path::new(SOCKET)).ok().map(|rows| Node::of_status(&rows))
+}
+
+/// The state of a MariaDB that does not answer.
+fn unit_state() -> Node {
+    // A booting host's unit is inactive while its start job waits for other units.
+    let has_job = || !programs::property(MARIADB, "Job").is_empty();
+    match Node::of_unit(&programs::property(MARIADB, "ActiveState")) {
+        Node::Stopped if has_job() => Node::Down,
+        node => node,
+    }
 }
 
 /// Kills the server process, so that systemd starts the unit again. The start gate is not affected.
@@ -68,7 +79,7 @@ impl Galera {
     /// Reads this host's state. `is_in_setup` says that `apelora setup` is running, which includes a restore.
     pub(crate) fn report(&self, is_in_setup: bool) -> Result<Report, CommandError> {
         let record = self.record()?;
-        let node = query_node().unwrap_or_else(|| Node::of_unit(&programs::property(MARIADB, "ActiveState")));
+        let node = query_node().unwrap_or_else(unit_state);
         let Installed { directory, series } = Installed::read()?;
         let mut report = Report {
             hosts: self.hosts.clone(),
@@ -91,6 +102,12 @@ impl Galera {
                 .is_none_or(|value| truth(value.trim()) == Some(true))
         });
         Ok(report)
+    }
+
+    /// Deletes the order once the database works. A suspended command must not force a second recovery.
+    pub(crate) fn end_order(&self) -> Result<(), CommandError> {
+        let path = self.path(ORDER);
+        optional(fs::remove_file(&path)).map(drop).map_err(at(&path))
     }
 
     fn order(&self) -> Option<Order> {

@@ -78,6 +78,7 @@ impl Recovery {
     async fn step(&mut self, agent: &Agent) -> Result<Duration, CommandError> {
         let Some(galera) = Galera::find(&agent.files.installation)? else { return Ok(self.idle(agent)) };
         if block_in_place(|| self.has_nothing_to_do(&galera))? {
+            galera.end_order()?;
             return Ok(self.idle(agent));
         }
         let own = block_in_place(|| galera.report(agent.is_in_setup()))?;
@@ -85,6 +86,9 @@ impl Recovery {
         let peers = Peers::new(agent.link.clone(), &agent.joined());
         let survey = Survey { address: galera.address, own, peers: peers.poll(galera.other_hosts()).await };
         self.surveyed_at = Some(Instant::now());
+        if survey.serving().is_some() {
+            galera.end_order()?;
+        }
         let action = next_action(&survey, self.waited(&survey), u64::from_le_bytes(system::random()?));
         block_in_place(|| act(&galera, &survey, &action))?;
         if action == Action::Restart {
@@ -187,6 +191,6 @@ fn act(galera: &Galera, survey: &Survey, action: &Action) -> Result<(), CommandE
 }
 
 fn outage(diagnosis: Diagnosis) -> DatabaseOutage {
-    let Diagnosis { missing, cause, command, works_elsewhere: _ } = diagnosis;
+    let Diagnosis { missing, cause, command } = diagnosis;
     DatabaseOutage { missing, cause, is_automatic: command.is_none(), command }
 }
