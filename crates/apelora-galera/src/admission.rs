@@ -21,7 +21,7 @@ pub struct Discard {
 /// The start gate's decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// Poll the peers again, because none is reachable yet.
+    /// Poll the peers again, because too few are reachable yet.
     Wait,
     /// This peer has been through a different recovery. Joining it would overwrite this host's data.
     Diverged(IpAddr),
@@ -54,10 +54,16 @@ pub fn admit(
     let Some(position) = position else { return Admission::Start { discard, needs_backup: false } };
     let cluster = &position.cluster;
     let is_recovered = record.history.is_recovered(cluster);
-    let is_isolated = !peers.is_empty() && peers.values().all(|answer| *answer == Answer::Silent);
+    let silent = peers.values().filter(|answer| **answer == Answer::Silent).count();
+    let is_any_serving =
+        peers.values().filter_map(Answer::report).any(|it| matches!(it.node, Node::Serving(_)));
     // The network may come up later than MariaDB, which would then meet a cluster that this check has not seen.
-    let must_wait = if is_last && !discard.flag { waited < PEER_WAIT } else { is_recovered };
-    if is_isolated && must_wait {
+    let must_wait = if is_last && !discard.flag {
+        silent > 0 && silent == peers.len() && waited < PEER_WAIT
+    } else {
+        is_recovered && !is_any_serving && 2 * silent > peers.len() + 1
+    };
+    if must_wait {
         return Admission::Wait;
     }
     let mut is_contained = false;
@@ -68,6 +74,12 @@ pub fn admit(
             || peer.order.as_ref().is_some_and(|order| order.lost.contains(&own));
         // A peer that was recovered from older data does not know this node's cluster, but has replaced it all the same.
         let is_rival = history.latest().is_some_and(|latest| !record.history.descends(cluster, latest));
+        // Such a peer may begin to serve while this node is waiting.
+        let is_foreign =
+            is_rival && history.latest().is_some_and(|latest| !history.descends(latest, cluster));
+        if is_recovered && is_foreign && !is_any_serving {
+            return Admission::Diverged(host);
+        }
         let mut is_superseded = is_left_out || is_rival || history.is_superseded(cluster);
         if let Node::Serving(current) = &peer.node {
             if is_recovered && !history.descends(&current.cluster, cluster) {

@@ -66,6 +66,17 @@ impl History {
         self.0.drain(..self.0.len().saturating_sub(FORKS_KEPT));
     }
 
+    /// Keeps only the forks that have led to `cluster`. A restored backup brings the audit rows of others.
+    #[must_use]
+    pub fn lineage(&self, cluster: &str) -> Self {
+        let clusters =
+            std::iter::once(cluster).chain(self.ancestry(cluster).map(|from| from.cluster.as_str()));
+        let mut forks: Vec<_> =
+            clusters.filter_map(|to| self.0.iter().find(|fork| fork.to == to)).cloned().collect();
+        forks.reverse();
+        Self(forks)
+    }
+
     /// Whether `cluster` was created by a recovery.
     pub fn is_recovered(&self, cluster: &str) -> bool {
         self.origin(cluster).is_some()

@@ -153,8 +153,13 @@ impl Survey {
     }
 
     /// Updates the set of hosts that are known to have a start gate.
+    ///
+    /// A running host without a current agent may have lost its package. During an outage, it may only be booting.
     pub fn update_gated_peers(&self, gated: &mut BTreeSet<IpAddr>) {
-        gated.retain(|host| self.peers.get(host).is_some_and(|answer| *answer != Answer::OldAgent));
+        let is_serving = matches!(self.own.node, Node::Serving(_));
+        gated.retain(|host| {
+            self.peers.get(host).is_some_and(|answer| *answer == Answer::Silent || !is_serving)
+        });
         gated
             .extend(self.peers.iter().filter(|(_, answer)| answer.report().is_some()).map(|(host, _)| *host));
     }

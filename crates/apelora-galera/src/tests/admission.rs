@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::site::{Site, at, host, hosts};
-use crate::{Admission, Answer, Attempt, Backup, Consent, Discard, Node, PEER_WAIT, admit};
+use super::site::{Site, at, fork, host, hosts};
+use crate::{Admission, Answer, Attempt, Backup, Consent, Discard, History, Node, PEER_WAIT, admit};
 
 const NOTHING: Discard = Discard { view: false, flag: false };
 const VIEW: Discard = Discard { view: true, flag: false };
@@ -134,7 +134,51 @@ fn node_cannot_form_a_primary_component_beside_another_recovery() {
         site.recovered(3, "y");
         site.recovered(1, "z");
     };
+    let unaware = |site: &mut Site| site.report(1).record.history.add(fork("w", 5, "z"));
     let same = |site: &mut Site| [1, 3].into_iter().for_each(|number| site.recovered(number, "y"));
-    assert_eq!(decision(true, Duration::ZERO, rival), start(BOTH, true));
+    assert_eq!(decision(true, Duration::ZERO, rival), Admission::Diverged(host(1)));
+    assert_eq!(decision(true, Duration::ZERO, unaware), start(BOTH, true));
     assert_eq!(decision(true, Duration::ZERO, same), start(NOTHING, false));
+}
+
+#[test]
+fn recovered_node_waits_while_the_unreachable_hosts_are_a_majority() {
+    for (silent, is_waiting) in [(&[1, 2][..], false), (&[1, 2, 4], true)] {
+        let mut site = Site::after_power_cut(&[7; 5]);
+        site.recovered(3, "y");
+        silent.iter().for_each(|&number| site.answer(number, Answer::Silent));
+        let survey = site.survey(3);
+        let admission =
+            admit(host(3), &survey.own.record, Some(&at("y", 1)), None, false, &survey.peers, Duration::MAX);
+        assert_eq!(admission == Admission::Wait, is_waiting, "{silent:?}");
+    }
+}
+
+#[test]
+fn recoveries_in_a_restored_backup_are_not_part_of_the_lineage() {
+    let mut history = History::default();
+    [fork("y", 9, "z"), fork("x", 5, "y"), fork("a", 1, "b")].into_iter().for_each(|fork| history.add(fork));
+    assert_eq!(history.lineage("w"), History::default());
+    let lineage = history.lineage("z");
+    assert!(lineage.descends("z", "x") && !lineage.is_recovered("b"));
+    assert_eq!(lineage.latest(), Some("z"));
+}
+
+#[test]
+fn peer_counts_as_gated_until_a_serving_host_sees_it_without_a_current_agent() {
+    for (answer, is_serving, wanted) in [
+        (Answer::Silent, true, true),
+        (Answer::NoAgent, true, false),
+        (Answer::OldAgent, true, false),
+        (Answer::OldAgent, false, true),
+    ] {
+        let mut site = Site::after_power_cut(&[7, 7, 7]);
+        if is_serving {
+            serve(&mut site, "x", 7);
+        }
+        site.answer(3, answer.clone());
+        let mut gated = hosts(&[3, 9]);
+        site.survey(1).update_gated_peers(&mut gated);
+        assert_eq!(gated, hosts(if wanted { &[2, 3] } else { &[2] }), "{answer:?}");
+    }
 }

@@ -11,10 +11,8 @@ use super::{Galera, SOCKET, create_public_directory, node, read_or_empty};
 use crate::command_error::CommandError;
 use crate::file_update::write_public_file;
 use crate::local::files::at;
+use crate::local::upkeep::{NOTES, UNREPLICATED};
 use crate::system::single_thread_runtime;
-
-/// The list of the backups that may hold unreplicated commits, below `/`. The worker reports it.
-const UNREPLICATED: &str = "var/lib/apelora-backup/unreplicated";
 
 /// Ends the consent, audits a recovery, and keeps or deletes the start gate's backups.
 pub fn settle(galera: &Galera) -> Result<(), CommandError> {
@@ -25,6 +23,7 @@ pub fn settle(galera: &Galera) -> Result<(), CommandError> {
         let forks = single_thread_runtime()?.block_on(exchange_recoveries(&record))?;
         let mut history = record.history.clone();
         forks.into_iter().for_each(|fork| history.add(fork));
+        let history = history.lineage(&position.cluster);
         let (contained, extra): (Vec<&Backup>, _) =
             record.backups.iter().partition(|backup| history.contains(&position, &backup.position));
         list_unreplicated(galera, &extra)?;
@@ -80,7 +79,7 @@ async fn exchange_recoveries(record: &Record) -> Result<Vec<Fork>, CommandError>
 
 /// Adds backups to the list, and removes the files that an operator has moved or deleted.
 fn list_unreplicated(galera: &Galera, added: &[&Backup]) -> Result<(), CommandError> {
-    let path = galera.installation.root().join(UNREPLICATED);
+    let path = galera.installation.root().join(NOTES).join(UNREPLICATED);
     let before = read_or_empty(&path)?;
     let mut files: Vec<PathBuf> = before.lines().map(PathBuf::from).collect();
     files.extend(added.iter().map(|backup| backup.file.clone()));

@@ -16,11 +16,11 @@ use crate::file_update::SIZE_MAX;
 use crate::sharing::https::{AUTHORITY_FILE, first_certificate};
 
 /// The folder in which `apelora-galera` and `db backup` leave their notes, below `/`.
-const NOTES: &str = "var/lib/apelora-backup";
+pub(crate) const NOTES: &str = "var/lib/apelora-backup";
 /// An empty file with the time of the last good backup.
 const SUCCEEDED: &str = "succeeded";
 /// Lists the backups that were saved before a full state transfer, one absolute path per line.
-const UNREPLICATED: &str = "unreplicated";
+pub(crate) const UNREPLICATED: &str = "unreplicated";
 /// Maximum number of those paths in a worker's report.
 const UNREPLICATED_MAX: usize = 8;
 /// Exists while the timer of the daily backup is enabled.
