@@ -14,7 +14,7 @@ use apelora_store::{DatabaseUrl, Store, StoreError, StoredTarget};
 use secrecy::ExposeSecret as _;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::config::Installation;
@@ -23,9 +23,7 @@ use crate::local::notification_files::NotificationFile;
 use crate::system::{self, BootClock};
 use stored::Stored;
 
-/// The pause between two reads of the targets.
-const COPY_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause between two checks that the database accepts writes.
+/// The pause between two reads of the targets, and two checks that the database accepts writes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A database that takes longer for a read or a check counts as unavailable.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
@@ -86,7 +84,6 @@ impl OutageNotifier {
 
     /// Copies the targets and checks the database, forever.
     pub(crate) async fn run(mut self, store: Store) {
-        let mut check_at = Instant::now();
         loop {
             let read = checked(store.targets()).await.map(|targets| self.copy_targets(&targets));
             if self.copy.value.targets.is_empty() {
@@ -94,7 +91,7 @@ impl OutageNotifier {
                 if read.is_ok() {
                     self.memory.save();
                 }
-            } else if Instant::now() >= check_at {
+            } else {
                 let result = if read.is_ok() { checked(store.check_writes()).await } else { read };
                 match result {
                     Ok(()) => self.memory.value.check_succeeded(BootClock.boot(), &self.host, stamp),
@@ -104,9 +101,8 @@ impl OutageNotifier {
                 // A full disk may be the cause of the outage, so this process sends even without a record.
                 self.memory.save();
                 self.deliver(due).await;
-                check_at = Instant::now() + CHECK_INTERVAL;
             }
-            sleep(COPY_INTERVAL).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 

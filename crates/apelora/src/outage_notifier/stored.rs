@@ -10,33 +10,34 @@ use crate::local::notification_files::NotificationFile;
 /// A value and its JSON file. The default value is stored as no file.
 pub(super) struct Stored<T> {
     pub(super) value: T,
-    /// What the file holds; `None` if that is unknown.
-    on_disk: Option<T>,
     file: NotificationFile,
     installation: Installation,
     /// Whether the latest write failed, which is logged once.
     is_failing: bool,
 }
 
-impl<T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Stored<T> {
+impl<T: Default + PartialEq + Serialize + DeserializeOwned> Stored<T> {
     /// Reads the file. If it is unreadable, the value is the default.
     pub(super) fn load(file: NotificationFile, installation: &Installation) -> Self {
-        // The parser's error is not logged, because it may quote a secret.
-        let on_disk = match file.read(installation) {
-            Ok(None) => Some(T::default()),
-            Ok(Some(json)) => serde_json::from_str(&json).ok(),
-            Err(_) => None,
-        };
+        let on_disk = Self::read(file, installation);
         if on_disk.is_none() {
             warn!(path = %file.path(installation).display(), "the file is unreadable and is ignored");
         }
-        let value = on_disk.clone().unwrap_or_default();
-        Self { value, on_disk, file, installation: installation.clone(), is_failing: false }
+        let value = on_disk.unwrap_or_default();
+        Self { value, file, installation: installation.clone(), is_failing: false }
     }
 
-    /// Writes the value if it has changed. Returns whether the file is up to date.
+    /// Returns `None` if the file is unreadable. The parser's error is dropped, because it may quote a secret.
+    fn read(file: NotificationFile, installation: &Installation) -> Option<T> {
+        let json = file.read(installation).ok()?;
+        json.map_or_else(|| Some(T::default()), |json| serde_json::from_str(&json).ok())
+    }
+
+    /// Writes the value unless the file has it. Returns whether the file is up to date.
+    ///
+    /// It compares with the file each time, because another process may have replaced or deleted it.
     pub(super) fn save(&mut self) -> bool {
-        if self.on_disk.as_ref() == Some(&self.value) {
+        if Self::read(self.file, &self.installation).as_ref() == Some(&self.value) {
             return true;
         }
         let json = (self.value != T::default()).then(|| serde_json::to_string(&self.value)).transpose();
@@ -51,7 +52,6 @@ impl<T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Stored<T> {
             );
         }
         self.is_failing = result.is_err();
-        self.on_disk = result.is_ok().then(|| self.value.clone());
         !self.is_failing
     }
 }
