@@ -46,7 +46,7 @@ pub fn diagnose(survey: &Survey, name: &dyn Fn(IpAddr) -> String) -> Diagnosis {
         (_, None) => {
             let minutes = MISSING_HOST_WAIT.as_secs() / 60;
             let text = format!(
-                "If it has not returned after {minutes} minutes, the database will be recovered automatically without it."
+                "If that lasts for {minutes} minutes, the database will be recovered automatically without it."
             );
             (text, None)
         }
@@ -139,7 +139,8 @@ fn blocked(
             STATUS_COMMAND,
         ),
         Blocker::Diverged if data(&survey.own).is_none() => run(
-            "The other hosts have been through different recoveries. Run this on the one whose data you want to keep."
+            "The other hosts have been through different recoveries. Run `apelora-galera status` on the one whose data you \
+             want to keep."
                 .to_owned(),
             STATUS_COMMAND,
         ),

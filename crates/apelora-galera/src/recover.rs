@@ -33,6 +33,25 @@ pub enum Winner<'a> {
     Other(&'a str),
 }
 
+/// Whether the agents must collect the positions for `recover --force`, because the arguments name only lost hosts.
+///
+/// The last remaining host needs no other position. `running` are the other hosts whose database answers.
+pub fn needs_agents(
+    hosts: &[String],
+    own: &str,
+    running: &[String],
+    arguments: &[String],
+) -> Result<bool, String> {
+    let Known { positions, .. } = parse(hosts, own, arguments)?;
+    let is_lost = |address: &&String| positions.get(address.as_str()) == Some(&None);
+    if let Some(address) = running.iter().find(is_lost) {
+        return Err(format!(
+            "the database of {address} is running, so that host is not lost; power it off, or leave out --lost {address}"
+        ));
+    }
+    Ok(positions.values().all(Option::is_none) && positions.len() + 1 < hosts.len())
+}
+
 /// Checks the arguments of `apelora-galera recover`. `running` are the other hosts whose database answers.
 pub fn check<'a>(
     hosts: &'a [String],
@@ -40,6 +59,24 @@ pub fn check<'a>(
     running: &[String],
     arguments: &'a [String],
 ) -> Result<Known<'a>, String> {
+    let known = parse(hosts, own, arguments)?;
+    for address in hosts.iter().filter(|address| *address != own) {
+        if !known.positions.contains_key(address.as_str()) {
+            return Err(format!(
+                "nothing is known of {address}: run 'apelora-galera position' there. If that host is switched off and \
+                 will not return with its data, add: --lost {address}"
+            ));
+        }
+        if running.contains(address) {
+            return Err(format!(
+                "the database of {address} runs: run 'apelora-galera position' there, which stops it"
+            ));
+        }
+    }
+    Ok(known)
+}
+
+fn parse<'a>(hosts: &'a [String], own: &'a str, arguments: &'a [String]) -> Result<Known<'a>, String> {
     let (mut positions, mut is_any_lost) = (BTreeMap::new(), false);
     let mut arguments = arguments.iter().map(String::as_str);
     while let Some(argument) = arguments.next() {
@@ -61,19 +98,6 @@ pub fn check<'a>(
     }
     if positions.get(own) == Some(&None) {
         return Err(format!("{own} is this host"));
-    }
-    for address in hosts.iter().filter(|address| *address != own) {
-        if !positions.contains_key(address.as_str()) {
-            return Err(format!(
-                "nothing is known of {address}: run 'apelora-galera position' there. If that host is switched off and \
-                 will not return with its data, add: --lost {address}"
-            ));
-        }
-        if running.contains(address) {
-            return Err(format!(
-                "the database of {address} runs: run 'apelora-galera position' there, which stops it"
-            ));
-        }
     }
     Ok(Known { hosts, own, positions, is_any_lost })
 }
@@ -155,6 +179,20 @@ mod tests {
         ] {
             assert_eq!(answer(hosts, "", ours, arguments), wanted, "{ours} and {arguments}");
         }
+    }
+
+    #[test]
+    fn forced_recovery_needs_the_agents_only_for_missing_positions() {
+        let words = |text: &str| text.split_whitespace().map(String::from).collect::<Vec<_>>();
+        let needs = |running: &str, arguments: &str| {
+            needs_agents(&words("a b c"), "a", &words(running), &words(arguments))
+        };
+        assert_eq!(needs("b c", ""), Ok(true));
+        assert_eq!(needs("b", "--lost c --lost c"), Ok(true));
+        assert_eq!(needs("", "--lost b --lost c"), Ok(false));
+        assert_eq!(needs("", &format!("b={NO_DATA} --lost c")), Ok(false));
+        assert!(needs("c", "--lost c").unwrap_err().starts_with("the database of c is running"));
+        assert_eq!(needs("", "--lost a"), Err("a is this host".to_owned()));
     }
 
     #[test]

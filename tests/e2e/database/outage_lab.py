@@ -129,7 +129,9 @@ class OutageLab(Lab):
         return json.loads(file.read_text()) if file.exists() else {}
 
     def is_settled(self, host):
-        return self.record(host).get("is_settled")
+        """Whether the start is finished, and the server has closed the outage, so that the next one counts from zero."""
+        is_tracking = (self.files(host) / "apelora/notification-outage.json").exists()
+        return self.record(host).get("is_settled") and not is_tracking
 
     def outage(self, host):
         """What the host's agent reports to its server."""

@@ -107,7 +107,7 @@ def all_hosts_return_after_a_shutdown_without_quorum(lab):
     )
     shut_down_without_quorum(lab)
     lab.power_on(*lab.hosts)
-    print(f"# healthy {lab.healthy():.0f} s after the boot")
+    wait_until_works(lab, lab.hosts)
     finish(lab)
     equal((lab.audited("database.recovered"), lab.audited("database.restored")), (recoveries + 1, restores))
     notified(lab, "recovered automatically", since)

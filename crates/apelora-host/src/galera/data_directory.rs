@@ -1,6 +1,7 @@
 //! Reads and changes Galera's files in MariaDB's data directory.
 
 use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use apelora_galera::{Data, Discard, Position, View};
@@ -60,7 +61,7 @@ impl DataDirectory {
     /// Reads the position of the stopped node. Returns `None` if it has no replicated data.
     pub(super) fn measure(&self) -> Result<Option<Data>, CommandError> {
         private_server::end_leftover(self)?;
-        if !self.path.join("apelora").is_dir() || self.path.join(LEFT).exists() {
+        if !self.path.join("apelora").is_dir() || self.was_left()? {
             return Ok(None);
         }
         let saved = Position::of_grastate(&self.grastate()?);
@@ -75,6 +76,12 @@ impl DataDirectory {
             .ok_or_else(|| CommandError::escaped("`galera_recovery` has printed no position"))?;
         let is_intact = saved.is_some_and(|saved| saved.cluster == position.cluster);
         Ok(position.is_defined().then_some(Data { position, is_intact }))
+    }
+
+    /// Whether the database is the one that `leave` has left. The marker has the time at which that was created.
+    fn was_left(&self) -> Result<bool, CommandError> {
+        let (stamp, options) = (read_or_empty(&self.path.join(LEFT))?, self.path.join("apelora/db.opt"));
+        Ok(options.metadata().is_ok_and(|file| stamp.trim() == file.mtime().to_string()))
     }
 
     /// Durably deletes what would let the node form a primary component by itself.

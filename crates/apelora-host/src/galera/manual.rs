@@ -43,6 +43,9 @@ fn refuse_consent(proposer: Option<IpAddr>) -> Result<(), CommandError> {
 /// The node can then no longer form a primary component from its saved view, or prove anything with it.
 pub fn withdraw(galera: &Galera, is_forced: bool) -> Result<(), CommandError> {
     private_server::end_leftover(&DataDirectory::find()?)?;
+    if is_forced {
+        galera.discard_damaged_record()?;
+    }
     galera.update(|record| {
         refuse_consent(record.consent.as_ref().filter(|_| !is_forced).map(|consent| consent.attempt.host))?;
         // The only host has nobody to withdraw for, and must still start alone.
@@ -74,6 +77,7 @@ pub fn prepare_bootstrap(
 
 /// Lets this host accept the data of a cluster that has been through a different recovery. The gate still backs it up.
 pub fn forget_history(galera: &Galera) -> Result<(), CommandError> {
+    galera.discard_damaged_record()?;
     galera.update(|record| (record.history, record.has_withdrawn) = (History::default(), true))
 }
 

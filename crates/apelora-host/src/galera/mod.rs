@@ -15,7 +15,7 @@ mod private_server;
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -51,11 +51,8 @@ impl Galera {
         let Some(settings) = optional(fs::read_to_string(&config)).map_err(at(&config))? else {
             return Ok(None);
         };
-        let address = settings
-            .lines()
-            .filter_map(|line| line.split_once('='))
-            .find(|(name, _)| name.trim() == "wsrep_node_address")
-            .and_then(|(_, value)| value.trim().parse().ok())
+        let address = addresses(&settings, "wsrep_node_address")
+            .next()
             .ok_or_else(|| at(&config)("wsrep_node_address is not an IP address"))?;
         let (listed, _) = split_pem(&fs::read_to_string(&pem).map_err(at(&pem))?);
         let hosts: Result<BTreeSet<IpAddr>, _> = listed.split(' ').map(str::parse).collect();
@@ -79,7 +76,10 @@ impl Galera {
         let path = self.path(RECORD);
         let Some(json) = optional(fs::read(&path)).map_err(at(&path))? else { return Ok(Record::default()) };
         serde_json::from_slice(&json).map_err(|error| {
-            at(&path)(format!("it is damaged ({error}). Delete it while the database works on another host"))
+            at(&path)(format!(
+                "it is damaged ({error}). If the database works on another host, run `apelora-galera rejoin`. Otherwise \
+                 run `apelora-galera position --force`, and then `systemctl start --no-block mariadb`"
+            ))
         })
     }
 
@@ -98,6 +98,17 @@ impl Galera {
         Ok(result)
     }
 
+    /// Sets a damaged record aside, on an operator's command. The caller must then withdraw the node.
+    fn discard_damaged_record(&self) -> Result<(), CommandError> {
+        let path = self.path(RECORD);
+        match fs::read(&path) {
+            Ok(json) if serde_json::from_slice::<Record>(&json).is_err() => {
+                fs::rename(&path, self.path("damaged.json")).map_err(at(&path))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Tells the Apelora server why this host has no database. The start gate takes each write as a sign of the agent.
     pub(crate) fn write_outage(&self, outage: &DatabaseOutage) -> Result<(), CommandError> {
         let path = outage_path(&self.installation);
@@ -106,6 +117,16 @@ impl Galera {
             .and_then(|()| write_public_file(&path, &json))
             .map_err(at(&path))
     }
+}
+
+/// The IP addresses in one of MariaDB's settings, each of which may have a port.
+pub(crate) fn addresses<'a>(config: &'a str, name: &str) -> impl Iterator<Item = IpAddr> + use<'a> {
+    let mut settings = config.lines().filter_map(|line| line.split_once('='));
+    let value = settings.rfind(|(key, _)| key.trim() == name).map_or("", |(_, value)| value.trim());
+    value.trim_matches('"').trim_start_matches("gcomm://").split(',').map(str::trim).filter_map(|address| {
+        let with_port = address.parse().ok().map(|socket: SocketAddr| socket.ip());
+        with_port.or_else(|| address.trim_matches(['[', ']']).parse().ok())
+    })
 }
 
 pub(crate) fn outage_path(installation: &Installation) -> PathBuf {

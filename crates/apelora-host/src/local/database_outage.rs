@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::snapshot::GALERA_CONFIG;
 use crate::config::Installation;
 use crate::file_update::SIZE_MAX;
+use crate::galera;
 
 /// The TCP port of Galera's group communication.
 const GALERA_PORT: u16 = 4567;
@@ -39,14 +40,8 @@ pub async fn missing_hosts(installation: &Installation) -> Option<Vec<String>> {
 
 /// Returns the addresses in `wsrep_cluster_address`, except this host's own.
 fn peers(config: &str) -> Vec<IpAddr> {
-    let value = |name: &str| {
-        let settings = config.lines().filter_map(|line| line.split_once('='));
-        settings.rev().find(|(key, _)| key.trim() == name).map_or("", |(_, value)| value.trim())
-    };
-    let parse = |address: &str| address.trim().trim_matches(['[', ']']).parse::<IpAddr>().ok();
-    let own = parse(value("wsrep_node_address"));
-    let all = value("wsrep_cluster_address").trim_start_matches("gcomm://").split(',');
-    all.filter_map(parse).filter(|address| Some(*address) != own).collect()
+    let own = galera::addresses(config, "wsrep_node_address").next();
+    galera::addresses(config, "wsrep_cluster_address").filter(|address| Some(*address) != own).collect()
 }
 
 /// Probes all `peers` at once, and returns those that accept no connection within `limit`.

@@ -32,7 +32,7 @@ pub(crate) enum GaleraCommand {
         #[arg(long, default_value = "")]
         memory: String,
     },
-    /// Print `refuse REASON`, `go-on` without `--position`, `newer ADDRESS`, `start` or `start-with-new-id`.
+    /// Print `refuse REASON`, `order`, `go-on` without `--position`, `newer ADDRESS`, `start` or `start-with-new-id`.
     Recover {
         /// The addresses of all hosts
         #[arg(long, value_delimiter = ' ', required = true)]
@@ -46,6 +46,9 @@ pub(crate) enum GaleraCommand {
         /// The position of this host's data, once its database is stopped
         #[arg(long)]
         position: Option<String>,
+        /// Answer `order` if the agents must collect the positions
+        #[arg(long)]
+        force: bool,
         /// The arguments of `apelora-galera recover`
         #[arg(last = true)]
         arguments: Vec<String>,

@@ -38,11 +38,15 @@ pub(super) fn run(command: GaleraCommand, environment: &EnvVars) -> Result<(), C
             let (action, memory) = watchdog::decide(&watchdog::Memory::parse(&memory), state, interval);
             format!("{action}\n{memory}")
         }
-        GaleraCommand::Recover { hosts, own, running, position, arguments } => {
-            let answer = recover::check(&hosts, &own, &running, &arguments).and_then(|known| {
+        GaleraCommand::Recover { hosts, own, running, position, force, arguments } => {
+            let answer = || {
+                if force && recover::needs_agents(&hosts, &own, &running, &arguments)? {
+                    return Ok("order".to_owned());
+                }
+                let known = recover::check(&hosts, &own, &running, &arguments)?;
                 position.map_or(Ok("go-on".to_owned()), |ours| Ok(known.decide(&ours)?.to_string()))
-            });
-            answer.unwrap_or_else(|reason| format!("refuse {reason}"))
+            };
+            answer().unwrap_or_else(|reason: String| format!("refuse {reason}"))
         }
         GaleraCommand::Gate { manual } => match gate::run(&galera()?, manual, &print_message)? {
             Start::Bootstrap => "bootstrap".to_owned(),
