@@ -56,6 +56,14 @@ pub fn diagnose(survey: &Survey, name: &dyn Fn(IpAddr) -> String) -> Diagnosis {
     Diagnosis { missing: missing.into_iter().map(name).collect(), cause, command }
 }
 
+/// Describes the second database on the host that [`Survey::rival`] has found.
+pub fn describe_rival(host: &str) -> String {
+    format!(
+        "{host} runs a second database, whose worker can fence servers too. On each host whose data you give up, run \
+         `systemctl stop mariadb && apelora-galera rejoin`"
+    )
+}
+
 fn describe_missing(survey: &Survey, missing: &BTreeSet<IpAddr>, name: &dyn Fn(IpAddr) -> String) -> String {
     let state = |host| match survey.report(host) {
         None => "is unreachable",
@@ -104,6 +112,7 @@ fn blocked(
     match blocker {
         Blocker::SeveralMissing => force("The database is not recovered automatically without several hosts.", missing),
         Blocker::Disabled => force("The setting database_recover_without_host forbids a recovery without it.", missing),
+        Blocker::MayBePrimary if missing.is_empty() => force("Its lost data may have been the newest.", missing),
         Blocker::MayBePrimary => {
             force("It may have the newest data, or may still be running the database alone.", missing)
         }
@@ -116,8 +125,8 @@ fn blocked(
         }
         Blocker::NoAgent(host) => run(
             format!(
-                "There is no automatic recovery, because the Apelora agent on {} is not running, or is too old. Run \
-                 this there, or recover manually as three-servers.md describes.",
+                "There is no automatic recovery, because the Apelora agent on {} is not running, is too old, or \
+                 does not answer on TCP port 7385. Run this there. If that does not help, see `apelora-galera status` there.",
                 name(*host)
             ),
             "systemctl restart apelora-agent",
@@ -175,7 +184,7 @@ fn force(cause: &str, lost: &BTreeSet<IpAddr>) -> (String, Option<String>) {
         "To recover anyway, run the command on one host."
     } else {
         "Bring each missing host back, or confirm that it is powered off and run the command on one host. If it is \
-         running, fix the network instead."
+         running, fix the network instead (TCP ports 7385 and 4567)."
     };
     (format!("{cause} {advice}"), Some(force_command(lost)))
 }

@@ -48,7 +48,7 @@ pub mod watchdog;
 
 pub use action::{ALL_HOSTS_WAIT, Action, BOOTSTRAP_WAIT, MISSING_HOST_WAIT, next_action};
 pub use admission::{Admission, Discard, PEER_WAIT, admit};
-pub use diagnosis::{Diagnosis, STATUS_COMMAND, diagnose};
+pub use diagnosis::{Diagnosis, STATUS_COMMAND, describe_rival, diagnose};
 pub use position::{Fork, History, Position};
 pub use record::{Attempt, AttemptId, Backup, Consent, Data, Hold, Measurement, Record};
 pub use report::{Answer, Node, Order, Report, Survey};

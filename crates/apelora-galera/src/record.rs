@@ -103,6 +103,8 @@ pub struct Record {
     pub is_joining: bool,
     /// The saved view that MariaDB was started with.
     pub view_at_start: Option<View>,
+    /// The position from which the node was entitled to start alone, if it was started to look for a cluster first.
+    pub deferred_start: Option<Position>,
     /// Whether the data may have a new cluster id, but not yet the precautions of `apelora db restored`.
     pub needs_precautions: bool,
     /// The recoveries that have changed the cluster's id.
@@ -145,6 +147,17 @@ impl Record {
     /// create a second primary component.
     pub fn is_unproven(&self, saved: &View) -> bool {
         self.is_joining && self.view_at_start.as_ref() != Some(saved)
+    }
+
+    /// Whether the node, which was the last to shut down, has looked for a primary component and found none.
+    ///
+    /// A peer without an agent does not show whether its node is serving or only waiting. An ordinary start finds that
+    /// out, but erases the position in `grastate.dat`. A node that has met a cluster has saved a view, or has begun a
+    /// state transfer, which invalidates its data.
+    pub fn has_found_no_cluster(&self, data: Option<&Data>, saved_view: Option<&View>) -> bool {
+        let is_unchanged =
+            |data: &Data| data.is_intact && self.deferred_start.as_ref() == Some(&data.position);
+        self.is_joining && saved_view.is_none() && data.is_some_and(is_unchanged)
     }
 
     /// What must be deleted from Galera's files before MariaDB starts without a bootstrap.
@@ -226,7 +239,7 @@ impl Record {
     }
 
     fn count_start(&mut self, view: Option<View>) {
-        (self.is_joining, self.view_at_start) = (true, view);
+        (self.is_joining, self.view_at_start, self.deferred_start) = (true, view, None);
         (self.hold, self.problem) = (None, None);
         (self.is_leaving, self.is_settled) = (false, false);
         self.starts += 1;

@@ -64,7 +64,7 @@ pub fn check<'a>(
         if !known.positions.contains_key(address.as_str()) {
             return Err(format!(
                 "nothing is known of {address}: run 'apelora-galera position' there. If that host is switched off and \
-                 will not return with its data, add: --lost {address}"
+                 will not return with its data, add: --lost {address}. With --force, the agents collect the positions"
             ));
         }
         if running.contains(address) {

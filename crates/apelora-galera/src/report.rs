@@ -92,7 +92,7 @@ impl Report {
 pub enum Answer {
     /// Its agent has answered.
     Report(Box<Report>),
-    /// The host is running, but its agent is not, or does not answer.
+    /// The host is running, but its agent is not, or is unreachable while its Galera port is open.
     NoAgent,
     /// Its agent does not understand the request.
     OldAgent,
@@ -140,6 +140,14 @@ impl Survey {
     /// A host that is in a primary component.
     pub fn serving(&self) -> Option<IpAddr> {
         self.reports().find(|(_, report)| matches!(report.node, Node::Serving(_))).map(|(host, _)| host)
+    }
+
+    /// A host that is serving another cluster than this one is. Only a forced recovery can cause that.
+    pub fn rival(&self) -> Option<IpAddr> {
+        let Node::Serving(own) = &self.own.node else { return None };
+        let is_rival =
+            |report: &Report| matches!(&report.node, Node::Serving(it) if it.cluster != own.cluster);
+        self.reports().find(|(_, report)| is_rival(report)).map(|(host, _)| host)
     }
 
     /// The operator's order. If there are several, all hosts that see them choose the same one.

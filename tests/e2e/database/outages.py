@@ -231,6 +231,26 @@ def a_host_of_a_different_recovery_is_not_overwritten(lab):
     assert finish(lab, missing=lab.hosts) > 0 and number not in lab.writer.acknowledged
 
 
+def the_last_host_looks_for_a_cluster_if_there_are_no_agents(lab):
+    for host in lab.hosts:
+        lab.on(host, "sh", "-c", "systemctl disable apelora-agent; systemctl stop apelora-agent")
+    # It finds only waiting nodes, and starts alone.
+    shut_down_in_order(lab, [1, 2, 3])
+    lab.power_on(1, 2)
+    poll(lambda: ":4567" in lab.on(1, "ss", "-Hltn"), 60, "h1 is waiting")
+    lab.power_on(3)
+    finish(lab)
+    # It finds the database that was recovered without it, and joins that.
+    shut_down_in_order(lab, [1, 2, 3])
+    lab.power_on(1, 2)
+    first, second = (re.search(r"(?m)^\S+=\S+:\d+$", lab.on(host, "apelora-galera", "position"))[0] for host in (1, 2))
+    lab.on(2, "apelora-galera", "recover", first, second, "--lost", lab.address(3))
+    lab.on(1, "systemctl", "start", "mariadb")
+    assert finish(lab, missing=[3]) > 0
+    for host in lab.hosts:
+        lab.on(host, "systemctl", "enable", "--now", "apelora-agent")
+
+
 SHORT = [all_hosts_return_after_a_shutdown_without_quorum, the_last_host_is_missing_and_one_command_recovers]
 LONG = [
     overlapping_restarts_end_within_two_minutes,
@@ -240,6 +260,7 @@ LONG = [
     a_consent_survives_a_reboot_and_blocks_a_manual_recovery,
     a_host_that_was_only_cut_off_saves_its_data,
     a_host_of_a_different_recovery_is_not_overwritten,
+    the_last_host_looks_for_a_cluster_if_there_are_no_agents,
 ]
 
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::site::{Site, at, fork, host, hosts};
-use crate::{Admission, Answer, Attempt, Backup, Consent, Discard, History, Node, PEER_WAIT, admit};
+use crate::{Admission, Answer, Attempt, Backup, Consent, Data, Discard, History, Node, PEER_WAIT, admit};
 
 const NOTHING: Discard = Discard { view: false, flag: false };
 const VIEW: Discard = Discard { view: true, flag: false };
@@ -181,4 +181,21 @@ fn peer_counts_as_gated_until_a_serving_host_sees_it_without_a_current_agent() {
         site.survey(1).update_gated_peers(&mut gated);
         assert_eq!(gated, hosts(if wanted { &[2, 3] } else { &[2] }), "{answer:?}");
     }
+}
+
+#[test]
+fn last_node_starts_alone_after_a_start_that_met_no_cluster() {
+    let mut site = Site::after_power_cut(&[7, 7, 7]);
+    let (data, view) = (site.data[&host(3)].clone(), site.report(3).view.clone());
+    let record = &mut site.report(3).record;
+    record.start(host(3), None);
+    assert!(!record.has_found_no_cluster(Some(&data), None));
+    record.deferred_start = Some(at("x", 7));
+    assert!(record.has_found_no_cluster(Some(&data), None));
+    assert!(!record.has_found_no_cluster(Some(&data), view.as_ref()));
+    for other in [Data { is_intact: false, ..data.clone() }, Data { position: at("x", 8), is_intact: true }] {
+        assert!(!record.has_found_no_cluster(Some(&other), None), "{other:?}");
+    }
+    record.join(host(3));
+    assert!(!record.has_found_no_cluster(Some(&data), None));
 }

@@ -74,6 +74,17 @@ fn nothing_is_recovered_while_a_host_serves() {
 }
 
 #[test]
+fn second_database_is_detected() {
+    let mut site = Site::after_power_cut(&[7, 7, 7]);
+    for (number, cluster) in [(1, "x"), (2, "x")] {
+        site.report(number).node = Node::Serving(at(cluster, 7));
+    }
+    assert_eq!(site.survey(1).rival(), None);
+    site.report(3).node = Node::Serving(at("y", 1));
+    assert_eq!([site.survey(1).rival(), site.survey(3).rival()], [Some(host(3)), Some(host(1))]);
+}
+
+#[test]
 fn command_works_on_a_host_without_data() {
     let lose_data = |site: &mut Site| {
         site.data.remove(&host(1));

@@ -4,10 +4,10 @@ use std::fs;
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
-use apelora_galera::{Admission, Backup, Discard, Hold, Position, Record, admit, start};
+use apelora_galera::{Admission, Answer, Backup, Discard, Hold, Position, Record, admit, start};
 
 use super::data_directory::DataDirectory;
-use super::peers::Peers;
+use super::peers::{Peers, is_any_node_running};
 use super::private_server::PrivateServer;
 use super::{Galera, bootstrap, outage_path, read_or_empty};
 use crate::command_error::CommandError;
@@ -113,26 +113,25 @@ impl Gate<'_> {
 
     /// Prepares an ordinary start. Returns `None` if the agent has requested a hold meanwhile.
     fn admit(&self) -> Result<Option<Start>, CommandError> {
-        let (position, view) = (self.data.measure()?.map(|data| data.position), self.data.view()?);
+        let (data, view) = (self.data.measure()?, self.data.view()?);
+        let position = data.as_ref().map(|data| &data.position);
+        let start::Start { forget_view, alone_from } = self.decide_start()?;
+        let has_looked = self.galera.record()?.has_found_no_cluster(data.as_ref(), view.as_ref());
+        let alone_from = alone_from.or(position.filter(|_| has_looked).map(Position::to_string));
         let (peers, began) = (Peers::of(self.galera)?, Instant::now());
-        let is_last = self.decide_start()?.alone_from.is_some();
         let mut has_logged = false;
-        let (discard, needs_backup) = loop {
+        let (discard, needs_backup, must_look) = loop {
             let answers = peers.as_ref().map(|peers| peers.poll_blocking(self.galera.other_hosts()));
             let (answers, record) = (answers.transpose()?.unwrap_or_default(), self.galera.record()?);
             if record.hold.is_some() {
                 return Ok(None);
             }
-            match admit(
-                self.galera.address,
-                &record,
-                position.as_ref(),
-                view.as_ref(),
-                is_last,
-                &answers,
-                began.elapsed(),
-            ) {
-                Admission::Start { discard, needs_backup } => break (discard, needs_backup),
+            let mut unreported = self.galera.other_hosts();
+            unreported.retain(|host| answers.get(host).and_then(Answer::report).is_none());
+            let must_look = alone_from.is_some() && !has_looked && is_any_node_running(unreported)?;
+            let (own, is_last) = (self.galera.address, alone_from.is_some() && !must_look);
+            match admit(own, &record, position, view.as_ref(), is_last, &answers, began.elapsed()) {
+                Admission::Start { discard, needs_backup } => break (discard, needs_backup, must_look),
                 Admission::Diverged(host) => {
                     return Err(CommandError::escaped(format_args!(
                         "this host and {} have been through different recoveries, so their data differ. To back this \
@@ -141,20 +140,18 @@ impl Gate<'_> {
                     )));
                 }
                 Admission::Wait if std::mem::replace(&mut has_logged, true) => sleep(PEER_INTERVAL),
-                Admission::Wait => (self.log)("Waiting for the agent of any other database host."),
+                Admission::Wait => (self.log)("Waiting for the other hosts' agents, on TCP port 7385."),
             }
         };
         if let Some(position) = position.filter(|_| needs_backup) {
-            self.back_up(position)?;
+            self.back_up(position.clone())?;
         }
-        self.data.discard(discard)?;
-        let decision = self.decide_start()?;
-        self.data.discard(Discard { view: decision.forget_view, flag: false })?;
-        if let Some(position) = &decision.alone_from {
+        self.data.discard(Discard { view: discard.view || forget_view, ..discard })?;
+        let alone_from = alone_from.filter(|_| !discard.flag && !must_look);
+        if let Some(position) = &alone_from {
             let path = self.galera.path(STARTED_ALONE);
             write_file(&path, format!("{position}\n").as_bytes(), None).map_err(at(&path))?;
         }
-        let start = if decision.alone_from.is_some() { Start::Bootstrap } else { Start::Join };
         let view = self.data.view()?;
         self.galera.update(|record| {
             let needed = record.discard();
@@ -162,7 +159,8 @@ impl Gate<'_> {
                 record.hold.is_none() && needed.view <= discard.view && needed.flag <= discard.flag;
             may_start.then(|| {
                 record.start(self.galera.address, view);
-                start
+                record.deferred_start = position.filter(|_| must_look && !discard.flag).cloned();
+                if alone_from.is_some() { Start::Bootstrap } else { Start::Join }
             })
         })
     }

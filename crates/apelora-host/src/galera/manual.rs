@@ -7,7 +7,9 @@ use std::net::IpAddr;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use apelora_galera::{Attempt, Diagnosis, History, Node, Order, Position, Situation, Survey, diagnose};
+use apelora_galera::{
+    Attempt, Diagnosis, History, Node, Order, Position, Situation, Survey, describe_rival, diagnose,
+};
 
 use super::data_directory::DataDirectory;
 use super::node::ORDER;
@@ -81,11 +83,15 @@ pub fn forget_history(galera: &Galera) -> Result<(), CommandError> {
     galera.update(|record| (record.history, record.has_withdrawn) = (History::default(), true))
 }
 
-/// Explains why this host has no database. Without an agent, only the start gate's problem is known.
+/// Explains why this host has no database, or that there is a second one. Without an agent, only the start gate's problem is known.
 pub fn explain(galera: &Galera) -> Result<Option<Diagnosis>, CommandError> {
     let survey = Peers::of(galera)?.map(|peers| Ok::<_, CommandError>((survey(galera, &peers)?, peers)));
     if let Some((Some(survey), peers)) = survey.transpose()? {
-        return Ok(Some(diagnose(&survey, &|host| peers.name(host))));
+        if !matches!(survey.own.node, Node::Serving(_)) {
+            return Ok(Some(diagnose(&survey, &|host| peers.name(host))));
+        }
+        let cause = survey.rival().map(|host| format!("{}.", describe_rival(&peers.name(host))));
+        return Ok(cause.map(|cause| Diagnosis { missing: Vec::new(), cause, command: None }));
     }
     Ok(galera.record()?.problem.map(|problem| Diagnosis {
         missing: Vec::new(),

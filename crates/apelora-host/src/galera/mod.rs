@@ -30,6 +30,8 @@ use crate::local::snapshot::{GALERA_CONFIG, GALERA_PEM, split_pem};
 
 /// The socket in Apelora's database URLs. If MariaDB's own is elsewhere, `apelora-galera` makes this a link to it.
 pub const SOCKET: &str = "/run/mysqld/mysqld.sock";
+/// The TCP port of Galera's group communication.
+pub(crate) const GALERA_PORT: u16 = 4567;
 /// The directory of the record, below `/`.
 const STATE_DIRECTORY: &str = "var/lib/apelora-galera";
 const RECORD: &str = "recovery.json";

@@ -3,20 +3,24 @@
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use apelora_galera::{Answer, Report};
 use apelora_http::mutual;
 use apelora_sharing::Host;
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use super::Galera;
+use super::{GALERA_PORT, Galera};
 use crate::command_error::CommandError;
 use crate::local::files::Files;
 use crate::sharing::link::{CONNECT_TIMEOUT, Link, SHORT};
 use crate::sharing::protocol::{MESSAGE_MAX, Refusal, Request, receive, send};
 use crate::sharing::state::{Joined, State};
 use crate::system::single_thread_runtime;
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The agents of the hosts that run a worker, by their addresses in the database.
 pub(crate) struct Peers {
@@ -51,7 +55,7 @@ impl Peers {
             let (link, host) = (self.link.clone(), self.hosts.get(&address).map(|(_, host)| host.clone()));
             polls.spawn(async move {
                 match host {
-                    Some(host) => (address, poll_one(&link, &host).await),
+                    Some(host) => (address, poll_host(&link, &host).await),
                     None => (address, Answer::NoAgent),
                 }
             });
@@ -75,7 +79,33 @@ impl Galera {
     }
 }
 
-async fn poll_one(link: &Link, host: &Host) -> Answer {
+/// Whether a Galera node is running on any of these hosts.
+pub(super) fn is_any_node_running(hosts: impl IntoIterator<Item = IpAddr>) -> Result<bool, CommandError> {
+    let probe_all = async { hosts.into_iter().map(is_node_running).collect::<JoinSet<_>>().join_all().await };
+    Ok(single_thread_runtime()?.block_on(probe_all).contains(&true))
+}
+
+async fn is_node_running(host: IpAddr) -> bool {
+    timeout(PROBE_TIMEOUT, TcpStream::connect((host, GALERA_PORT))).await.is_ok_and(|result| result.is_ok())
+}
+
+/// A host whose Galera port is open is not missing, even if a firewall hides its agent.
+async fn poll_host(link: &Link, host: &Host) -> Answer {
+    let address = host.address.ip();
+    // Galera logs each probe, so a reachable agent gets time to answer first.
+    let probe = tokio::spawn(async move {
+        sleep(CONNECT_TIMEOUT - PROBE_TIMEOUT).await;
+        is_node_running(address).await
+    });
+    let answer = poll_agent(link, host).await;
+    if answer != Answer::Silent {
+        probe.abort();
+        return answer;
+    }
+    if probe.await.unwrap_or_default() { Answer::NoAgent } else { Answer::Silent }
+}
+
+async fn poll_agent(link: &Link, host: &Host) -> Answer {
     let connected = timeout(CONNECT_TIMEOUT, mutual::connect(host.address, Some(&link.0), &host.key.0)).await;
     let mut stream = match connected {
         Ok(Ok(stream)) => stream,

@@ -11,10 +11,8 @@ use tokio::time::{sleep, timeout};
 use super::snapshot::GALERA_CONFIG;
 use crate::config::Installation;
 use crate::file_update::SIZE_MAX;
-use crate::galera;
+use crate::galera::{self, GALERA_PORT};
 
-/// The TCP port of Galera's group communication.
-const GALERA_PORT: u16 = 4567;
 /// How long a host is probed. A MariaDB that waits for a primary component restarts every 12 s.
 const PROBE_TIME: Duration = Duration::from_secs(15);
 /// The pause between two connection attempts.

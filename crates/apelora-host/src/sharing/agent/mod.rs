@@ -46,6 +46,8 @@ struct Agent {
     problem: Mutex<Option<String>>,
     /// Why the latest chores have failed.
     chore_problem: Mutex<Option<String>>,
+    /// The description of a second database, if the latest survey has found one.
+    rival: Mutex<Option<String>>,
     /// Ends the pause of the chores.
     has_changed: Notify,
 }
@@ -87,6 +89,7 @@ pub fn run(files: Files, environment: EnvVars) -> Result<(), CommandError> {
         changing: tokio::sync::Mutex::default(),
         problem: Mutex::default(),
         chore_problem: Mutex::default(),
+        rival: Mutex::default(),
         has_changed: Notify::new(),
         files,
         environment,

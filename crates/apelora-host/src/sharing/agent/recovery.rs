@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use apelora_fencing::upkeep::DatabaseOutage;
 use apelora_galera::{
-    Action, Blocker, Diagnosis, Node, Report, Situation, Survey, View, diagnose, next_action,
+    Action, Blocker, Diagnosis, Node, Report, Situation, Survey, View, describe_rival, diagnose, next_action,
 };
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::Agent;
+use super::{Agent, lock};
 use crate::command_error::CommandError;
 use crate::galera::peers::Peers;
 use crate::galera::{Galera, node, outage_path};
@@ -66,10 +66,10 @@ impl Agent {
         Galera::find(&self.files.installation)?.map(|galera| galera.report(self.is_in_setup())).transpose()
     }
 
-    /// Why the start gate keeps this host's MariaDB stopped.
+    /// That there is a second database, or why the start gate keeps this host's MariaDB stopped.
     pub(super) fn galera_problem(&self) -> Option<String> {
-        let problem = Galera::find(&self.files.installation).ok()??.record().ok()?.problem?;
-        Some(format!("MariaDB cannot start: {problem}"))
+        let record = Galera::find(&self.files.installation).ok()??.record().ok()?;
+        lock(&self.rival).clone().or(record.problem.map(|problem| format!("MariaDB cannot start: {problem}")))
     }
 }
 
@@ -86,6 +86,7 @@ impl Recovery {
         let peers = Peers::new(agent.link.clone(), &agent.joined());
         let survey = Survey { address: galera.address, own, peers: peers.poll(galera.other_hosts()).await };
         self.surveyed_at = Some(Instant::now());
+        *lock(&agent.rival) = survey.rival().map(|host| describe_rival(&peers.name(host)));
         if survey.serving().is_some() {
             galera.end_order()?;
         }

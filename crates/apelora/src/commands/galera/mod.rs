@@ -64,7 +64,7 @@ pub(super) fn run(command: GaleraCommand, environment: &EnvVars) -> Result<(), C
         GaleraCommand::Order { lost } => {
             let host = manual::order(&galera()?, lost.into_iter().collect(), &print_message)?;
             format!(
-                "The database works on {}. The other remaining hosts join it by themselves.",
+                "The database works on {}. The other remaining hosts are joining it; `apelora-galera status` shows when they have.",
                 printable(&host)
             )
         }
