@@ -267,43 +267,51 @@ LONG = [
 # Seeded rounds.
 
 
-def power_cut(lab, rng):
+def power_cut(lab, rng, order):
     lab.power_off(*lab.hosts)
 
 
-def staggered_power_cut(lab, rng):
-    for host in rng.sample(lab.hosts, len(lab.hosts)):
+def staggered_power_cut(lab, rng, order):
+    for host in order:
         lab.power_off(host)
         time.sleep(rng.uniform(0, 6))
 
 
-def clean_shutdown(lab, rng):
-    shut_down_in_order(lab, rng.sample(lab.hosts, len(lab.hosts)))
+def clean_shutdown(lab, rng, order):
+    shut_down_in_order(lab, order)
 
 
-def shutdown_without_quorum(lab, rng):
+def shutdown_without_quorum(lab, rng, order):
     shut_down_without_quorum(lab)
 
 
-def power_cut_during_shutdown(lab, rng):
-    for host in rng.sample(lab.hosts, rng.randrange(1, len(lab.hosts))):
+def power_cut_during_shutdown(lab, rng, order):
+    for host in order[: rng.randrange(1, len(order))]:
         lab.stop_cleanly(host)
     lab.power_off(*lab.hosts)
 
 
-def overlapping_restarts(lab, rng):
+def overlapping_restarts(lab, rng, order):
     restart(lab, [rng.uniform(0, 6) for _ in lab.hosts])
 
 
-OUTAGES = [
-    power_cut,
-    power_cut,
-    staggered_power_cut,
-    clean_shutdown,
-    shutdown_without_quorum,
-    shutdown_without_quorum,
-    power_cut_during_shutdown,
-    overlapping_restarts,
+# The outage of each round in turn, and how many hosts do not return from it. The seed chooses everything else.
+ROUNDS = [
+    (overlapping_restarts, 0),
+    (power_cut, 1),
+    (shutdown_without_quorum, 0),
+    (clean_shutdown, 1),
+    (power_cut, 0),
+    (staggered_power_cut, 1),
+    (power_cut_during_shutdown, 0),
+    (power_cut, 2),
+    (overlapping_restarts, 0),
+    (shutdown_without_quorum, 1),
+    (clean_shutdown, 0),
+    (power_cut, 1),
+    (staggered_power_cut, 0),
+    (power_cut_during_shutdown, 1),
+    (shutdown_without_quorum, 0),
 ]
 DISTURBANCES = ["none", "killed agents", "partition", "reboot", "return"]
 
@@ -344,10 +352,12 @@ def disturbed(lab, rng, kind):
 
 def seeded_round(lab, seed):
     rng = random.Random(f"{len(lab.hosts)} hosts, round {seed}")
-    outage, kind = rng.choice(OUTAGES), rng.choice(DISTURBANCES)
+    (outage, count), kind = ROUNDS[(seed - 1) % len(ROUNDS)], rng.choice(DISTURBANCES)
     since = len(lab.notifications)
-    outage(lab, rng)
-    missing = rng.sample(lab.hosts, rng.choice([0, 0, 0, 1, 1, len(lab.hosts) // 2 + 1])) if lab.without_power else []
+    order = rng.sample(lab.hosts, len(lab.hosts))
+    outage(lab, rng, order)
+    # The hosts that failed last are the hardest to do without.
+    missing = order[len(order) - count :]
     for host in rng.sample(sorted(lab.without_power), len(lab.without_power)):
         if host not in missing:
             lab.power_on(host)
