@@ -129,7 +129,7 @@ class OutageLab(Lab):
         return json.loads(file.read_text()) if file.exists() else {}
 
     def is_settled(self, host):
-        """Whether the start is finished, and the server has closed the outage, so that the next one counts from zero."""
+        """Whether the start is finished, and the server has closed the outage. The next one then counts from zero."""
         is_tracking = (self.files(host) / "apelora/notification-outage.json").exists()
         return self.record(host).get("is_settled") and not is_tracking
 
