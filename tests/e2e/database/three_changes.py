@@ -169,6 +169,8 @@ def purge(lab):
         for name in ("host-login.json", "host-accounts", "https-server.pem", "worker.env.before-1"):
             (files / "etc/apelora" / name).touch()
         maintainer_script(lab, host, "prerm", "remove")
+        # prerm stops the agent only under a real systemd.
+        lab.on(host, "systemctl", "stop", "apelora-agent")
         (files / "run/bin/apelora-galera").unlink()
         maintainer_script(lab, host, "postrm", "remove")
         assert (files / CONFIG).exists() and not (files / "run/apelora-galera.env").exists()
