@@ -37,6 +37,9 @@ class OutageLab(Lab):
             self.on(host, "systemctl", "enable", "--now", "apelora-server")
         self.healthy()
         self.on(1, "apelora", "notify", "add", "ntfy", f"http://127.0.0.1:{RECEIVER_PORT}/outages")
+        poll(lambda: self.notifications, 120, "the first notification arrives")
+        for host in self.hosts:
+            poll((self.files(host) / "apelora/notification-targets.json").exists, 60, f"h{host} copies the target")
         self.sql(1, "CREATE TABLE writes (id INT PRIMARY KEY)")
         self.writer, self.primaries = Writer(self), Primaries(self)
         self.observers = [self.writer, self.primaries]

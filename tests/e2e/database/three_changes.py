@@ -121,6 +121,8 @@ def hosts_join_again(lab):
 
 def waiting_host_leaves(lab):
     lab.run("off", *HOSTS)
+    # A host that remembers a recovery would wait in its start gate, before MariaDB runs.
+    (lab.files(3) / "galera/recovery.json").unlink()
     lab.run("on", 3)
     poll(lambda: ":4567" in lab.on(3, "ss", "-Hltn"), 60, "h3 waits for the others")
     lab.on(3, "apelora-galera", "leave", limit=40)

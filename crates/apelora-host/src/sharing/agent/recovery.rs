@@ -185,7 +185,7 @@ fn act(galera: &Galera, survey: &Survey, action: &Action) -> Result<(), CommandE
         ),
         Action::EndConsent => info!(target: LOG, "the recovery attempt is aborted"),
         Action::Bootstrap => {
-            warn!(target: LOG, "all participants have consented; bootstrapping the database")
+            warn!(target: LOG, "all participants have consented; bootstrapping the database");
         }
     }
     Ok(())
