@@ -111,11 +111,12 @@ mod tests {
     }
 
     /// The files of `apelora-host` that write log lines, with their released targets.
-    const HOST_TARGETS: [(&str, &str); 9] = [
+    const HOST_TARGETS: [(&str, &str); 10] = [
         ("config/log_filter.rs", "apelora::logging::filter"),
         ("sharing/agent/catch_up.rs", "apelora::sharing::agent::catch_up"),
         ("sharing/agent/chores.rs", "apelora::sharing::agent::chores"),
         ("sharing/agent/mod.rs", "apelora::sharing::agent"),
+        ("sharing/agent/recovery.rs", "apelora::sharing::agent::recovery"),
         ("sharing/agent/switch.rs", "apelora::sharing::agent::switch"),
         ("sharing/agent/tunnel.rs", "apelora::sharing::agent::tunnel"),
         ("sharing/gate.rs", "apelora::sharing::gate"),

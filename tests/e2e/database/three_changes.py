@@ -120,7 +120,9 @@ def hosts_join_again(lab):
 
 
 def waiting_host_leaves(lab):
-    lab.run("off", *HOSTS)
+    # The next case recovers from h1, so h2 must not have newer data.
+    lab.run("off", 2)
+    lab.run("off", 1, 3)
     # A host that remembers a recovery would wait in its start gate, before MariaDB runs.
     (lab.files(3) / "galera/recovery.json").unlink()
     lab.run("on", 3)
