@@ -93,6 +93,9 @@ def restore():
     for size in (0, 2000):
         LAB.on(1, 'sh', '-c', f'head -c {size} {file} >{file}.cut')
         poll(lambda: 'empty, damaged' in db('restore', f'{file}.cut', code=1), 60, 'a refusal')
+    LAB.on(1, 'truncate', '--size=1T', f'{file}.image')
+    assert 'empty, damaged' in db('restore', f'{file}.image', code=1)
+    LAB.on(1, 'rm', f'{file}.image')
     kept = re.search(r'kept as (\S+)\.', db('restore', file))[1]
     poll(lambda: names() == [[('before-backup',)]] * len(HOSTS), 30, 'every host has the backup')
     db('restore', kept)

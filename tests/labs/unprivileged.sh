@@ -10,8 +10,8 @@
 # directories contain only PROGRAMS. Ignored tests have further requirements, so they run as the caller.
 set -euo pipefail
 
-# From the packages bash, coreutils, dash, grep and sed, which every Debian system has.
-PROGRAMS=(bash cat chmod env grep head ls mkfifo mv rm sed seq sh sleep sort tac tail tee touch tr true false yes)
+# From the packages bash, coreutils, dash, grep, sed and util-linux, which every Debian system has.
+PROGRAMS=(bash cat chmod env grep head ls mkfifo mv rm sed seq setsid sh sleep sort tac tail tee touch tr true false yes)
 NOBODY=65534
 
 usage() { sed -n '2,6s/^# \{0,1\}//p' "$0" >&2; exit 2; }

@@ -182,10 +182,15 @@ async fn a_refusal_holds_only_if_the_changes_that_it_saw_are_stored() {
 
 #[tokio::test]
 async fn the_file_is_unlocked_although_nobody_waits_for_the_shared_commit() {
-    let (dir, pools) = database().await;
-    let (first, second) = two_writers(&pools, 1, Commit::Shared).await;
-    drop(first);
-    assert!(is_pending(pin!(second.commit())).await);
+    // On a busy machine, the connection's thread can finish the commit before it is abandoned.
+    let (dir, _pools) = loop {
+        let (dir, pools) = database().await;
+        let (first, second) = two_writers(&pools, 1, Commit::Shared).await;
+        drop(first);
+        if is_pending(pin!(second.commit())).await {
+            break (dir, pools);
+        }
+    };
     let other = open_in(&dir).await;
     insert(&mut other.writer(None).await.unwrap(), 2).await.unwrap();
     assert_eq!(stored(&other).await, [1, 2]);
