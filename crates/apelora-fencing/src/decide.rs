@@ -150,8 +150,14 @@ pub fn judge(world: &World, member: &MemberFacts, counts: &MemberCounts<'_>, lim
 }
 
 fn choose_action(findings: &[Finding], input: &GuardInput<'_>) -> Action {
-    let mut action = Action::Intent;
+    // The wait for a late port starts no watch, because a power-off follows it. Nor does it delay one.
+    let awaits_port =
+        input.member.port_left.is_some() && input.member.offline_for >= Some(input.world.fence_after);
+    let mut action = if awaits_port { Action::Refuse } else { Action::Intent };
     for reason in findings.iter().filter_map(|f| f.refusal) {
+        if awaits_port && reason == ReasonCode::OfflineTooShort {
+            continue;
+        }
         if !allows_watching(reason, input) {
             return Action::Refuse;
         }

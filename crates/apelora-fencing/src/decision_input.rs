@@ -151,6 +151,9 @@ pub struct MemberFacts {
     /// Whether the member has a proof of a kind that the worker does not know.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unknown_proof: bool,
+    /// How much longer its switch port may be late after an outage of the whole network.
+    #[serde(default, skip_serializing_if = "Option::is_none", rename = "late_left_ms", with = "ms::option")]
+    pub port_left: Option<Duration>,
     /// What decides about a bar; `None` while the network lease is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_lease: Option<BarFacts>,
@@ -199,9 +202,9 @@ impl MemberFacts {
         self.network_lease.and_then(|bar| bar.boot_left).or(self.boot_left).filter(|left| !left.is_zero())
     }
 
-    /// How much longer it may be late after a new boot or an outage of all; `None` while the network lease is off.
+    /// How much longer it may be late after a new boot or an outage of all. Only the network lease shows a new boot.
     pub fn late_left(&self) -> Option<Duration> {
-        self.network_lease?.late_left
+        self.port_left.max(self.network_lease.and_then(|bar| bar.late_left))
     }
 
     /// Creates the facts for a member from only its name and status.
@@ -234,6 +237,7 @@ impl MemberFacts {
             stranded: false,
             targets_unread: false,
             unknown_proof: false,
+            port_left: None,
             network_lease: None,
         }
     }

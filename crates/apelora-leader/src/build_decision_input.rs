@@ -122,6 +122,7 @@ fn member_facts(
         hardware_unread: row
             .is_some_and(|r| r.incarnation.0 > 0 && r.hardware.is_none() && !r.has_hardware_answer),
         boot_left: row.and_then(|r| r.boot.time_left(inputs.boot_time)),
+        port_left: tracked.and_then(|t| t.late_left(inputs.now)),
         bmc_pause: pause.map(|(reason, until)| BmcPause { reason, left: until.since(inputs.now) }),
         ..MemberFacts::new(name.clone(), listed.map(|l| l.status.clone()))
     }

@@ -17,6 +17,8 @@ use apelora_fencing::write::{CommitError, Committed, Write};
 use apelora_fencing::{BootTime, MemberName, ReasonCode, RecordId, Ticket};
 use apelora_lease::{Orders, Round};
 
+use crate::PossibleOutage;
+
 /// Why the power-off of a member may only end instances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stranded {
@@ -72,6 +74,8 @@ pub struct Pass {
     pub storage_leases: Vec<LeaseReading>,
     /// What is known about the network lease; `None` while it is off.
     pub network_lease: Option<NetworkLeaseInput>,
+    /// From [`crate::NetworkWatch::outage`].
+    pub outage: Option<PossibleOutage>,
     /// The fencing state stored in the database; `None` if it could not be read.
     pub stored: Option<StoredState>,
     /// The BMC map.

@@ -10,6 +10,7 @@ pub mod event;
 mod event_context;
 mod login_backoff;
 mod member_tracker;
+mod network_watch;
 mod outage;
 mod power_off;
 mod read_session;
@@ -21,6 +22,7 @@ pub mod supervisor;
 mod write_queue;
 
 pub use event::{Effect, Event};
+pub use network_watch::{NetworkWatch, PossibleOutage};
 pub use recovery::Recovery;
 pub use standby::Standby;
 pub use supervisor::Supervisor;

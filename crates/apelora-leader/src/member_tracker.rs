@@ -3,6 +3,7 @@
 //! A status series is an unbroken run of passes in which a member had the same status.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::{ClusterView, ListedStatus, MemberReport, SignOfLife, is_minority};
@@ -11,6 +12,7 @@ use apelora_fencing::proof::{PowerState, Reading};
 use apelora_fencing::stored_rows::ValveSign;
 use apelora_fencing::{BootTime, Limits, MemberName, ReasonCode};
 
+use crate::PossibleOutage;
 use crate::bmc_watch::Watch;
 use crate::power_off::retries::Attempts;
 use crate::supervisor::cut_off::BarOfProof;
@@ -19,6 +21,8 @@ use crate::supervisor::history::History;
 /// What this leader has observed of one member.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TrackedMember {
+    /// Its address in the latest member list that named it.
+    pub(crate) address: Option<IpAddr>,
     /// The start of the current unbroken run of passes in which the member was Offline.
     pub(crate) offline_since: Option<BootTime>,
     /// The start of the current unbroken run of passes in which the member was alive.
@@ -33,8 +37,8 @@ pub(crate) struct TrackedMember {
     pub(crate) life_since: Option<BootTime>,
     /// The start and end of a long time without a readable member list, after which the member was not back.
     pub(crate) blackout: Option<(BootTime, BootTime)>,
-    /// Until when its port may be late after an outage of all, unless it has been alive since.
-    pub(crate) late_until: Option<BootTime>,
+    /// The latest outage of the network, unless the member is known to have failed apart from it.
+    pub(crate) outage: Option<PossibleOutage>,
     /// The first and the last pass that saw the member's latest power lock.
     pub(crate) locked: Option<(BootTime, BootTime)>,
     /// Why no power-off may begin, and until when.
@@ -116,6 +120,12 @@ impl TrackedMember {
         self.away_since = None;
     }
 
+    /// How much longer its switch port may be late; `None` if it is alive, or that time is over.
+    pub(crate) fn late_left(&self, now: BootTime) -> Option<Duration> {
+        let left = (self.outage?.ended_at + LATE_PORT_TIME).since(now);
+        (self.away_since.is_some() && !left.is_zero()).then_some(left)
+    }
+
     /// Whether the member answered the latest request sent directly to its address.
     pub(crate) fn answers(&self) -> bool {
         self.reachability == Reachability::Answers
@@ -165,8 +175,8 @@ pub(crate) struct MemberTracker {
     pub(crate) latest_view_at: BootTime,
     /// Whether half of the members or more counted as Offline in the latest member list.
     pub(crate) lacks_majority: bool,
-    /// When the latest member list with a majority was requested.
-    pub(crate) majority_at: Option<BootTime>,
+    /// The latest outage that the worker's [`crate::NetworkWatch`] has reported.
+    pub(crate) outage: Option<PossibleOutage>,
     /// The member that leads the Incus cluster's database, according to the latest member list.
     pub(crate) database_leader: Option<MemberName>,
 }
@@ -206,12 +216,11 @@ impl MemberTracker {
         if series_broken {
             self.reset();
         }
-        let majority_before = self.majority_at;
-        self.majority_at = has_majority.then_some(view.requested_at()).or(majority_before);
         self.series_view_at = Some(view.requested_at());
         self.database_leader = view.leader().cloned();
         for listed in view.members() {
             let tracked = self.members.entry(listed.name.clone()).or_default();
+            tracked.address = listed.address;
             // Count from the arrival of the answer, not from the request, so that the duration is never
             // overestimated.
             let series = |continues: bool, since: Option<BootTime>| continues.then(|| since.unwrap_or(now));
@@ -222,14 +231,8 @@ impl MemberTracker {
             if listed.status.is_alive() {
                 (tracked.alive_at, tracked.bmc_pause) = (Some(view.requested_at()), None);
                 (tracked.life, tracked.blackout, tracked.attempts) = (None, None, Attempts::default());
-                (tracked.bar_paused_until, tracked.late_until) = (None, None);
+                tracked.bar_paused_until = None;
             } else {
-                // A new leader cannot rule out an outage in the time since the last heartbeat.
-                let unseen_for = majority_before.map(|at| view.requested_at().since(at));
-                let unseen_for = unseen_for.or(listed.heartbeat.map(|heartbeat| heartbeat.age));
-                if has_majority && unseen_for >= Some(limits.cluster_away_after) {
-                    tracked.late_until = Some(now + LATE_PORT_TIME);
-                }
                 tracked.blackout = blackout.or(tracked.blackout);
             }
         }
@@ -241,6 +244,26 @@ impl MemberTracker {
             }
         }
         series_broken
+    }
+
+    /// Notes which members may still be waiting for their switch port after `outage`. Call this after [`Self::update`].
+    pub(crate) fn update_outage(
+        &mut self,
+        view: &ClusterView,
+        outage: Option<PossibleOutage>,
+        limits: &Limits,
+    ) {
+        let is_new = std::mem::replace(&mut self.outage, outage) != outage;
+        for listed in view.members() {
+            let tracked = self.member_mut(&listed.name);
+            if is_new {
+                tracked.outage = outage.map(|outage| outage.merged(tracked.outage));
+            }
+            // A member is still listed as alive for two rounds after its last heartbeat.
+            let estimate = tracked.alive_at.map(|at| at.earlier(2 * limits.heartbeat_round));
+            let heartbeat = listed.heartbeat.map(|it| view.requested_at().earlier(it.age)).or(estimate);
+            tracked.outage.take_if(|outage| !listed.status.is_alive() && heartbeat > Some(outage.began_by));
+        }
     }
 
     /// Records which members answered the direct probes sent at `probed_at`.

@@ -67,6 +67,7 @@ pub async fn bind(config: WorkerConfig, dependencies: Dependencies) -> Result<Wo
         new_id: dependencies.new_id,
         database: Box::new(StoreDatabase { store: dependencies.store, config: leader }),
         cluster: Box::new(cluster),
+        network: std::sync::Mutex::default(),
         bmcs: Box::new(Providers::new(config.providers.clone(), dependencies.secrets)),
         bmc_map,
         hardware_health: HardwareHealth::default(),

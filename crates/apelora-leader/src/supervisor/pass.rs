@@ -45,6 +45,8 @@ impl Supervisor {
             if self.tracker.update(view, now, &self.limits) {
                 self.storage_lease_watch.reset();
             }
+            self.tracker.update_outage(view, pass.outage, &self.limits);
+            self.unseat_replaced_members();
             if let Some(standby) = standby {
                 standby.hand_over(&mut self.tracker, now, view, &self.limits);
             }
@@ -444,7 +446,7 @@ impl Supervisor {
             return;
         };
         // The earlier leader has seen the whole failure.
-        self.tracker.member_mut(&open.member).late_until = None;
+        self.tracker.member_mut(&open.member).outage = None;
         let same_map = pass.map.sha() == open.map;
         let entry = self.allowed_entry(&pass.map, &open.member).filter(|_| same_map).cloned();
         let mut cx = EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);

@@ -1,10 +1,11 @@
 //! External dependencies of a worker, shared by its tasks.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use apelora_fencing::{BootTime, Clock};
+use apelora_leader::NetworkWatch;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -32,6 +33,7 @@ pub(crate) struct WorkerContext {
     pub(crate) new_id: IdSource,
     pub(crate) database: Box<dyn DatabaseReader>,
     pub(crate) cluster: Box<dyn ClusterSource>,
+    pub(crate) network: Mutex<NetworkWatch>,
     pub(crate) bmcs: Box<dyn BmcConnector>,
     pub(crate) bmc_map: MapFile,
     pub(crate) hardware_health: HardwareHealth,

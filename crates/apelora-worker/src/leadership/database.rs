@@ -14,7 +14,9 @@ use apelora_fencing::write::{AuditRow, CommitError, Committed, Write};
 use apelora_fencing::{BootTime, Clock, Epoch, HolderId, MemberName};
 use apelora_leader::situation::PowerLock;
 use apelora_maintenance::Entry;
-use apelora_store::{CreatedNode, DatabaseSite, LeaderConfig, LeaderHandle, Store, StoredRecovery};
+use apelora_store::{
+    CreatedNode, DatabaseSite, GaleraComponent, LeaderConfig, LeaderHandle, Store, StoredRecovery,
+};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
@@ -59,6 +61,8 @@ pub(crate) trait DatabaseReader: Send + Sync {
     fn is_cut_off_known(&self) -> ReadFuture<'_, bool>;
     /// Asks the database server where it runs.
     fn site(&self) -> ReadFuture<'_, DatabaseSite>;
+    /// Asks a Galera node for its component; `None` for other databases.
+    fn galera_component(&self) -> ReadFuture<'_, Option<GaleraComponent>>;
     /// Replaces the worker's report about itself. `None` deletes it.
     fn report<'a>(&'a self, holder: HolderId, report: Option<&'a WorkerReport>) -> ReadFuture<'a, ()>;
 }
@@ -189,6 +193,10 @@ impl DatabaseReader for StoreDatabase {
 
     fn site(&self) -> ReadFuture<'_, DatabaseSite> {
         async move { self.store.database_site().await.map_err(|e| e.to_string()) }.boxed()
+    }
+
+    fn galera_component(&self) -> ReadFuture<'_, Option<GaleraComponent>> {
+        async move { self.store.galera_component().await.map_err(|e| e.to_string()) }.boxed()
     }
 
     fn report<'a>(&'a self, holder: HolderId, report: Option<&'a WorkerReport>) -> ReadFuture<'a, ()> {

@@ -18,6 +18,7 @@ use super::context::WorkerContext;
 use super::database::{LeaderLease, timed_read};
 use super::leader_loop::LeaderLoop;
 use super::member_reports::ReportRequest;
+use super::network_watch;
 use super::reporter::Reporter;
 use super::self_report::{self, ElectionState};
 use crate::notice::{Notice, StepDownReason};
@@ -61,8 +62,9 @@ struct Follower {
 pub(crate) async fn run(context: Arc<WorkerContext>, stop: watch::Receiver<bool>) {
     let holder = HolderId((context.new_id)());
     let (state, states) = watch::channel(ElectionState::default());
+    let network = network_watch::run(Arc::clone(&context), states.clone(), stop.clone());
     let reports = self_report::run(Arc::clone(&context), holder, states, stop.clone());
-    tokio::join!(compete(context, holder, &state, stop), reports);
+    tokio::join!(compete(context, holder, &state, stop), reports, network);
 }
 
 async fn compete(
@@ -179,7 +181,7 @@ impl Follower {
 
     /// Reads the cluster and updates `own_host`, `own_host_offline` and `is_foreign_database`.
     async fn check_cluster(&mut self) {
-        let reading = read_cluster(&*self.context.cluster, &self.context.clock).await;
+        let reading = read_cluster(&self.context).await;
         let Ok(view) = &reading.view else { return };
         if !self.knows_own_host {
             self.set_own_host(reading.own_host);
@@ -255,7 +257,7 @@ impl Follower {
     /// Reads the member list for the [`Standby`], and probes the members if one is Offline.
     async fn watch_members(&mut self) {
         let WorkerContext { cluster, clock, config, .. } = &*self.context;
-        let view = read_cluster(&**cluster, clock).await.view.ok();
+        let view = read_cluster(&self.context).await.view.ok();
         // The list counts even if the election cancels the probes.
         self.standby.observe(clock.boot(), view.as_ref(), &config.limits);
         if let Some(view) = &view

@@ -20,6 +20,7 @@ mod lease_reading;
 mod lease_renewal;
 mod member_reports;
 mod messages;
+mod network_watch;
 mod new_connection;
 mod node_keeper;
 mod pass;

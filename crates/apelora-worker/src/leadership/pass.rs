@@ -16,6 +16,7 @@ use super::lease_reading::{LeaseReading, read_lease};
 use super::member_reports::ReportRequest;
 use super::messages::{LoopMessage, LoopSender};
 use crate::bmc_map::LoadedMap;
+use crate::shared_state::lock;
 
 /// Time limit for reading the storage leases.
 const LEASES_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,7 +44,7 @@ pub(super) async fn read_pass(
     request: ReportRequest,
     leader_loop: LoopSender,
 ) {
-    let seen = read_cluster(&*context.cluster, &context.clock).await;
+    let seen = read_cluster(&context).await;
     let reports = match &seen.view {
         Ok(view) => context.cluster.member_reports(&context.clock, view, &request).await,
         Err(_) => {
@@ -81,6 +82,7 @@ pub(super) async fn read_pass(
         reports,
         storage_leases,
         network_lease: None,
+        outage: lock(&context.network).outage(),
         stored,
         map,
         former_ids: seen.former_ids,

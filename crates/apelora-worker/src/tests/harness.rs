@@ -373,6 +373,7 @@ impl<'a> PowerOffRun<'a> {
             )]),
             storage_leases: Vec::new(),
             network_lease: None,
+            outage: None,
             stored: Some(self.store.read(now.since_boot())),
             map: if self.passes < mapped_from { MapState::Absent } else { map },
             former_ids: Vec::new(),

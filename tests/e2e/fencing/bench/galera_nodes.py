@@ -26,6 +26,10 @@ class GaleraNodes:
     def address(self, member: str) -> str:
         return f"{self.cluster.environment['INCUS_LAB_NET2']}.1{member[1]}"
 
+    def cluster_address(self, member: str) -> str:
+        """The nodes replicate over the cluster's network, as those of `apelora setup` do."""
+        return f"{self.cluster.environment['INCUS_LAB_NET1']}.1{member[1]}"
+
     def url(self, member: str) -> str:
         return f"mysql://apelora@{self.address(member)}/apelora"
 
@@ -70,8 +74,8 @@ class GaleraNodes:
                 "wsrep-on": "ON",
                 "wsrep-provider": "/usr/lib/galera/libgalera_smm.so",
                 "wsrep-provider-options": provider_options(),
-                "wsrep-cluster-address": f"gcomm://{','.join(map(self.address, self.cluster.members))}",
-                "wsrep-node-address": self.address(member),
+                "wsrep-cluster-address": f"gcomm://{','.join(map(self.cluster_address, self.cluster.members))}",
+                "wsrep-node-address": self.cluster_address(member),
                 "wsrep-start-position": f"{HISTORY}:0",
             }
             namespace = f"{self.cluster.environment['INCUS_LAB_TAG']}-{member}"

@@ -181,6 +181,7 @@ impl Exploration {
             reports: reports.collect(),
             storage_leases: Vec::new(),
             network_lease: None,
+            outage: None,
             shutdown_timeout: None,
             stored: s.database.then(|| s.store.read(s.db())),
             map: self.maps[s.map].clone(),

@@ -431,6 +431,7 @@ impl Rig {
             healing: Healing::Off,
             storage_leases: self.lease_readings(),
             network_lease: None,
+            outage: None,
             shutdown_timeout: None,
             stored: self.database.then(|| self.store.read(self.db())),
             map: self.map.clone(),

@@ -19,6 +19,7 @@ use super::{END, play_until};
 mod advice;
 mod double_run;
 mod early_off;
+mod late_port;
 mod network_lease;
 mod no_restart;
 mod rare_chains;
@@ -33,6 +34,8 @@ const SEEDS: u64 = 20;
 const VICTIM: usize = 2;
 /// The longest time from a failure to its power-off: 20 s until Offline, the grace period, and two passes.
 const FENCED_IN: u64 = 62;
+/// How long a server is left on after a time in which the network may have been down.
+const LATE_PORT: u64 = apelora_fencing::network_lease::LATE_PORT_TIME.as_secs();
 
 struct Incident(Night);
 
@@ -456,7 +459,7 @@ fn a_planned_reboot_of_another_member_is_no_outage() {
                 it.fault(Fault::MuteCluster(120_000));
                 it.wait(120);
                 if is_planned {
-                    it.within(FENCED_IN, Incident::is_switched_off);
+                    it.within(LATE_PORT + 10, Incident::is_switched_off);
                 } else {
                     it.during(600, Incident::is_spared);
                     assert!(it.needs_person() && it.condition().state == MemberState::Booting);

@@ -1,6 +1,7 @@
 //! The simulated site: its servers, the cluster's view of them, and the BMC map.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -23,6 +24,14 @@ const FALSE_OFFLINE_FOR: u64 = 3_000;
 
 /// How long a booting server has its network before Incus starts instances.
 const KERNEL_LEAD: u64 = 5_000;
+
+/// What the id of a machine exceeds its server's index by, if it has replaced another one under the same name.
+pub(crate) const REPLACEMENT: usize = 100;
+
+/// The address of the machine `id` on the cluster's network.
+pub(crate) fn address(id: usize) -> IpAddr {
+    Ipv4Addr::new(10, 0, 2, id as u8).into()
+}
 
 /// What information the simulated site makes available to workers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +72,8 @@ pub(crate) struct Site {
     pub(crate) has_second_providers: bool,
     /// A member whose BMC is reached through MAAS.
     pub(crate) through_maas: Option<usize>,
+    /// The servers that were replaced by a machine with another address.
+    pub(crate) replaced: BTreeSet<usize>,
     /// The members that the BMC map does not name.
     pub(crate) without_bmc: Vec<usize>,
     /// Each of these members has the map entry of the next one, and the last has that of the first.
@@ -148,6 +159,7 @@ impl Site {
             takeover_limit: None,
             has_second_providers: false,
             through_maas: None,
+            replaced: BTreeSet::new(),
             without_bmc: Vec::new(),
             rotated,
             wired_to: BTreeMap::new(),
@@ -229,6 +241,11 @@ impl Site {
         }
     }
 
+    /// The id of the machine that is server `n` now.
+    pub(crate) fn machine_id(&self, n: usize) -> usize {
+        if self.replaced.contains(&n) { n + REPLACEMENT } else { n }
+    }
+
     pub(crate) fn index(&self, name: &MemberName) -> usize {
         self.servers.iter().position(|server| server.name == *name).expect("a server of the site")
     }
@@ -255,6 +272,7 @@ impl Site {
                 at: HeartbeatTime((heartbeat / 1_000) as i64),
                 age: ms((now - heartbeat) / self.heartbeat_precision * self.heartbeat_precision),
             }),
+            address: Some(address(self.machine_id(n))),
             ..ListedMember::new(self.servers[n].name.clone(), status)
         }
     }

@@ -14,7 +14,7 @@ use apelora_leader::recovery::RecoveryEvent;
 use apelora_leader::situation::PowerLock;
 use apelora_leader::status_builder::{PassNotes, StatusBuilder};
 use apelora_leader::supervisor::{Leadership, SupervisorSettings};
-use apelora_leader::{Recovery, Standby, Supervisor};
+use apelora_leader::{NetworkWatch, Recovery, Standby, Supervisor};
 use apelora_lease::Round;
 use uuid::Uuid;
 
@@ -75,6 +75,7 @@ pub(crate) struct Worker {
     pub(crate) host: Option<MemberName>,
     pub(crate) supervisor: Option<Supervisor>,
     standby: Standby,
+    network: NetworkWatch,
     pub(super) recovery: Recovery,
     /// The earliest time for which a timer of the recovery machine is set.
     pub(super) recovery_wake: Option<u64>,
@@ -106,6 +107,8 @@ pub(crate) struct Night {
     pub(crate) db_away_until: u64,
     /// Whether the database can still be read while it is away, because it is only locked.
     pub(crate) db_stays_readable: bool,
+    /// Whether the database is Galera on the cluster's network, so that it has no quorum while it is away.
+    pub(crate) has_galera: bool,
     /// How far the database's clock is ahead of the simulated time.
     pub(crate) db_offset: u64,
     ids: u128,
@@ -147,6 +150,7 @@ impl Night {
             host: own_hosts.then(|| site.servers[i].name.clone()),
             supervisor: None,
             standby: Standby::default(),
+            network: NetworkWatch::default(),
             recovery: Recovery::default(),
             recovery_wake: None,
             status: StatusBuilder::default(),
@@ -171,6 +175,7 @@ impl Night {
             actions: Vec::new(),
             db_away_until: 0,
             db_stays_readable: false,
+            has_galera: false,
             db_offset: 0,
             ids: 100,
             passes: 0,
@@ -281,6 +286,7 @@ impl Night {
         worker.permit = None;
         worker.status = StatusBuilder::default();
         worker.standby = Standby::default();
+        worker.network = NetworkWatch::default();
         worker.term += 1;
         // A new process has a new holder id.
         worker.holder = HolderId(Uuid::from_u128(worker.holder.0.as_u128() + 2));
@@ -291,6 +297,7 @@ impl Night {
         let holder = self.workers[w].holder;
         let deadline = self.deadline(before);
         let mut pause = 3_000;
+        self.watch_network(w);
         if self.workers[w].supervisor.is_some() {
             if self.db_is_up() {
                 self.renew(w);
@@ -329,6 +336,20 @@ impl Night {
             }
         }
         self.schedule(self.now + pause, Action::Lease(w));
+    }
+
+    /// Collects the evidence about the network that worker `w` has beside its passes.
+    fn watch_network(&mut self, w: usize) {
+        let (now, has_quorum, worker) = (self.boot(w), self.db_is_up(), &mut self.workers[w]);
+        if worker.supervisor.is_none()
+            && worker.network.evidence_age(now) >= ms(6_000)
+            && let (Ok(view), ..) = self.site.views(now, self.now, &mut Rng::new(self.now))
+        {
+            worker.network.observe_list(now, &view);
+        }
+        if self.has_galera {
+            worker.network.observe_quorum(now, has_quorum);
+        }
     }
 
     fn deadline(&self, before: BootTime) -> BootTime {
@@ -494,6 +515,7 @@ impl Night {
                 self.passes += 1;
                 let (view, second, healing) = self.site.views(requested_at, self.now, &mut self.rng);
                 self.ids += 1;
+                view.iter().for_each(|view| self.workers[w].network.observe_list(boot, view));
                 let Worker { supervisor, recovery, .. } = &self.workers[w];
                 let known = supervisor.as_ref().zip(view.as_ref().ok());
                 let stranded = known.map(|(supervisor, view)| recovery.stranded_members(supervisor, view));
@@ -507,6 +529,7 @@ impl Night {
                     reports: self.site.reports(self.now, probes),
                     storage_leases: self.site.lease_readings(boot, self.now),
                     network_lease,
+                    outage: self.workers[w].network.outage(),
                     shutdown_timeout: self.site.shutdown_timeout,
                     stored: self.db_is_readable().then(|| self.store.read(self.db_now())),
                     map: self.site.map.clone(),

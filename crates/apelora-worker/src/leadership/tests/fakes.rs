@@ -178,6 +178,10 @@ impl DatabaseReader for Arc<FakeDatabase> {
         async move { Ok(apelora_store::DatabaseSite { host: None, copies: 1, is_donor: false }) }.boxed()
     }
 
+    fn galera_component(&self) -> ReadFuture<'_, Option<apelora_store::GaleraComponent>> {
+        async move { Ok(None) }.boxed()
+    }
+
     fn report<'a>(
         &'a self,
         _: HolderId,

@@ -31,8 +31,8 @@ async fn a_suspend_ends_the_leadership_and_starts_every_series_again() {
     wait_secs(2).await;
     let kinds = worker.notice_kinds();
     assert!(kinds.contains(&"stepped_down"), "noticed within a second or two: {kinds:?}");
-    wait_secs(28).await;
-    assert_eq!(harness.power_off_count(), 0, "the series starts again with the new leadership");
+    wait_secs(115).await;
+    assert_eq!(harness.power_off_count(), 0, "the network may have been down, so its port may be late");
     wait_secs(40).await;
     assert_eq!((harness.power_off_count(), harness.is_fenced("s3"), harness.epoch()), (1, true, 2));
     worker.assert_metrics_match(&harness);
@@ -180,8 +180,8 @@ async fn a_cluster_that_hangs_is_no_reason_to_act_and_none_to_leave() {
     assert_eq!((harness.power_off_count(), harness.epoch()), (0, 1), "it leads on and waits");
     assert!(worker.notice_kinds().contains(&"cluster_unreadable"));
     *harness.cluster.hangs.lock().unwrap() = false;
-    wait_secs(25).await;
-    assert_eq!(harness.power_off_count(), 0, "the series was broken");
+    wait_secs(115).await;
+    assert_eq!(harness.power_off_count(), 0, "the network may have been down, so its port may be late");
     wait_secs(45).await;
     assert_eq!((harness.power_off_count(), harness.is_fenced("s3"), harness.epoch()), (1, true, 1));
     worker.assert_metrics_match(&harness);

@@ -95,6 +95,7 @@ impl Harness {
             new_id: Arc::new(move || Uuid::from_u128(u128::from(ids.fetch_add(1, Ordering::Relaxed)))),
             database: Box::new(Arc::clone(&self.database)),
             cluster: Box::new(Arc::clone(&self.cluster)),
+            network: std::sync::Mutex::default(),
             bmcs: Box::new(Arc::clone(&self.bmcs)),
             bmc_map: MapFile::new(Some(self.map_path()), Vec::new()),
             hardware_health: HardwareHealth::default(),

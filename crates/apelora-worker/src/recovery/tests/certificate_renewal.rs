@@ -97,6 +97,9 @@ async fn an_unconfirmed_certificate_stops_power_offs_until_it_is_pinned() {
     wait_secs(150).await;
     assert_eq!(lab.harness.power_off_count(), 0);
     pin(&lab, &new);
+    // The time without a member list looks like a network outage, after which a late port gets two minutes.
+    wait_secs(110).await;
+    assert_eq!(lab.harness.power_off_count(), 0);
     assert_recovers(&lab).await;
 }
 

@@ -234,6 +234,8 @@ fn a_gap_in_the_member_list_is_not_taken_for_a_lack_of_targets() {
         play(
             |_| {},
             |it| {
+                // Otherwise the gap would count as an outage of the network.
+                it.0.has_galera = true;
                 it.fault(Fault::Partition(Partition::Cluster));
                 it.fault(Fault::MuteCluster(gap * 1_000));
                 it.during(gap + FENCED_IN, |it| {
