@@ -98,7 +98,7 @@ groups:
           severity: warning
         annotations:
           summary: "A member is Offline, and a power lock keeps it from being switched off"
-          description: "Its instances do not start elsewhere before it is proven off. `apelora member list` says who works on it. Ask who works there. If nobody does: `apelora member work stop MEMBER --switch-off`. Another person's lock also needs `--note TEXT`."
+          description: "Its instances do not start elsewhere before it is proven off. `apelora member list` says who works on it. Ask who works there. If nobody does, and it is not booting: `apelora member work stop MEMBER --switch-off`. Another person's lock also needs `--note TEXT`."
 
       # At once: the member is switched off when its time has passed.
       - alert: ApeloraMemberStillRuns

@@ -165,7 +165,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "A member is Offline, and a power lock keeps it from being switched off"
-              description: "Its instances do not start elsewhere before it is proven off. `apelora member list` says who works on it. Ask who works there. If nobody does: `apelora member work stop MEMBER --switch-off`. Another person's lock also needs `--note TEXT`."
+              description: "Its instances do not start elsewhere before it is proven off. `apelora member list` says who works on it. Ask who works there. If nobody does, and it is not booting: `apelora member work stop MEMBER --switch-off`. Another person's lock also needs `--note TEXT`."
       - {alertname: ApeloraLockedMemberOffline, eval_time: 17m, exp_alerts: []}
       - {alertname: ApeloraPlannedWorkOverdue, eval_time: 9m, exp_alerts: []}
       - alertname: ApeloraPlannedWorkOverdue

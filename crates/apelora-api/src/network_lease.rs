@@ -40,9 +40,18 @@ pub struct NetworkLease {
     /// Whether it would lose its lease if all locked servers were unplugged. They may be, once it is released.
     #[serde(default)]
     pub needs_locked_peers: bool,
-    /// Whether the promises use only one network, whose failure then closes all valves.
+    /// Whether only one network is known to carry its promises, so that its failure would close the valve.
     #[serde(default)]
     pub has_one_network: bool,
+    /// Its addresses in the roster at which its agent does not answer the leader, although it does at another one.
+    #[serde(default)]
+    pub unanswered_addresses: Vec<String>,
+    /// The servers in the roster that have left the cluster, or have another address. It is the same for all members.
+    #[serde(default)]
+    pub former_members: Vec<String>,
+    /// Whether its system disk was rolled back, so that its peers ignore its agent.
+    #[serde(default)]
+    pub is_rolled_back: bool,
 }
 
 impl NetworkLease {
@@ -91,6 +100,9 @@ impl From<&NetworkLeaseStatus> for NetworkLease {
             is_reboot_postponed: status.is_reboot_postponed,
             needs_locked_peers: status.needs_locked_peers,
             has_one_network: status.has_one_network,
+            unanswered_addresses: status.unanswered_addresses.iter().map(ToString::to_string).collect(),
+            former_members: status.former_members.clone(),
+            is_rolled_back: status.is_rolled_back,
         }
     }
 }

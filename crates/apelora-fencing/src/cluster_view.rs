@@ -1,6 +1,7 @@
 //! The cluster's member list, as one member reports it.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -104,12 +105,14 @@ pub struct ListedMember {
     pub failure_domain: Option<String>,
     /// The member's last heartbeat, which the cluster reports for Offline members.
     pub heartbeat: Option<LastHeartbeat>,
+    /// Its address on the cluster's network; `None` for a host name or a loopback address, which identify no machine.
+    pub address: Option<IpAddr>,
 }
 
 impl ListedMember {
-    /// Creates a listed member with no failure domain and no heartbeat.
+    /// Creates a listed member with no failure domain, heartbeat or address.
     pub const fn new(name: MemberName, status: ListedStatus) -> Self {
-        Self { name, status, failure_domain: None, heartbeat: None }
+        Self { name, status, failure_domain: None, heartbeat: None, address: None }
     }
 }
 

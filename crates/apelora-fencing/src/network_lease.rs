@@ -1,9 +1,10 @@
 //! What the decisions and the status know about the network lease. The crate `apelora-lease` has its protocol.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
-use apelora_lease::Valve;
+use apelora_lease::{Round, Valve};
 use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr};
 
@@ -144,9 +145,27 @@ pub struct NetworkLeaseStatus {
     /// Whether it would lose its lease if all locked servers were unplugged. They may be, once it is released.
     #[serde(default)]
     pub needs_locked_peers: bool,
-    /// Whether the promises use only one network, whose failure then closes all valves.
+    /// Whether only one network is known to carry its promises, so that its failure would close the valve.
     #[serde(default)]
     pub has_one_network: bool,
+    /// From [`unanswered_addresses`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unanswered_addresses: Vec<IpAddr>,
+    /// The servers in the roster that have left the cluster, or have another address. It is the same for all members.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_members: Vec<String>,
+    /// Whether its system disk was rolled back, so that its peers ignore its agent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_rolled_back: bool,
+}
+
+/// The member's addresses in the roster at which its agent has not answered, although it has at another one.
+pub fn unanswered_addresses(round: &Round, member: &str) -> Vec<IpAddr> {
+    let addresses = round.addresses(member);
+    if addresses.len() < 2 || round.report(member).is_none() {
+        return Vec::new();
+    }
+    addresses.iter().copied().filter(|address| !round.answered.contains(&address.to_canonical())).collect()
 }
 
 /// Why a member is not armed.
@@ -156,7 +175,7 @@ pub struct NetworkLeaseStatus {
 pub enum Unarmed {
     /// The agents have not been asked lately.
     NotAsked,
-    /// The roster does not name it, or its agent has lost its state.
+    /// The roster does not name it at its address, or its agent's state is lost or rolled back.
     NotInRoster,
     /// Its boot is barred.
     Barred,

@@ -102,6 +102,7 @@ impl Situation<'_> {
                 .with_clause("DANGER: it may still run instances that were moved away")
                 .with_needs_person(true);
         }
+        condition.may_be_booting = self.may_be_booting(condition.state);
         let is_proven_off =
             matches!(condition.state, MemberState::ProvenOff | MemberState::RestartingElsewhere);
         if let Some(clause) = describe_instances_in_need(self.instances).filter(|_| !is_proven_off) {
@@ -112,6 +113,18 @@ impl Situation<'_> {
             condition.unlabelled = Some(std::mem::replace(&mut condition.sentence, labelled));
         }
         condition
+    }
+
+    fn may_be_booting(&self, state: MemberState) -> bool {
+        let is_alive = self.facts.status.as_ref().is_some_and(ListedStatus::is_alive);
+        let has_boot_time = |row: &MemberRow| {
+            row.shutdown_lock.is_some() || (self.facts.boot_left.is_some() && !row.boot.was_off())
+        };
+        match state {
+            MemberState::Booting => true,
+            MemberState::Locked | MemberState::Silent => !is_alive && self.row.is_some_and(has_boot_time),
+            _ => false,
+        }
     }
 
     fn describe_server(&self) -> Condition {
@@ -270,12 +283,16 @@ impl Situation<'_> {
             first.chain(self.verdict.findings.iter().filter_map(|finding| finding.refusal))
         };
         let failed_check = self.check.and_then(|check| check.reason.as_ref()?.known());
+        // Only a pass begins a power-off, and the latest may have come too early, or have chosen another member.
+        let is_undecided = self.is_untouched
+            && self.last_failure.and_then(persistent_reason_text).is_none()
+            && refusals().all(|reason| reason == ReasonCode::OfflineTooShort);
         let blocker = refusals()
             // Prefer the reason why the last power-off failed: it is more informative than
             // `PoweredOffRecently`.
             .filter(|reason| *reason != ReasonCode::PoweredOffRecently || self.last_failure.is_none())
             .chain(self.last_failure)
-            .chain(failed_check.filter(|_| !left.is_zero()))
+            .chain(failed_check.filter(|_| !left.is_zero() || is_undecided))
             .filter(|reason| self.retries != Retries::Hopeful || !reason.is_refused_request())
             .find_map(|reason| match (reason, self.retries) {
                 (ReasonCode::PermitExpired, Retries::Failing) => Some((
@@ -297,10 +314,6 @@ impl Situation<'_> {
         // The pass at the end of the grace period has no probes, which would show a member that has just come back.
         let may_agree_soon = matches!(blocker, Some((ReasonCode::ViewDisagrees, _)))
             && offline_for < self.world.fence_after + PROBE_TOLERANCE;
-        // Only a pass begins a power-off, and the latest may have come too early, or have chosen another member.
-        let is_undecided = blocker.is_none()
-            && self.is_untouched
-            && refusals().all(|reason| reason == ReasonCode::OfflineTooShort);
         if !left.is_zero() || may_agree_soon || is_undecided {
             return match blocker {
                 None => {

@@ -241,8 +241,7 @@ impl StatusBuilder {
         };
         let (condition, is_flapping) = (situation.condition(), situation.is_flapping());
         let (sentence, guards) = (situation.decision(), situation.guards());
-        let was_sent =
-            self.switched.contains(name) || situation.facts.network_lease.is_some_and(|it| it.is_barred);
+        let was_sent = self.switched.contains(name);
         // A power-off may take effect after its member was listed as Online once more.
         let is_known_unsent = member.was_seen_alive() && situation.facts.last_send.is_none();
         let power = |(at, power): &(BootTime, PowerState)| PowerStatus {

@@ -31,7 +31,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
     }
     let orders = round.orders(|member| armed.contains(&member).then_some(true), &bars);
-    if !orders.is_empty() {
+    if roster.seats().any(|(seat, _)| orders.for_seat(&roster, seat).is_some()) {
         round = ask(&roster, &orders)?;
     }
 

@@ -20,10 +20,9 @@ use crate::{Result, clock, holder, notice, opening, roster_file};
 
 /// The file in which `show` finds the hindrance.
 pub const HINDRANCE: &str = "hindrance";
-const UNKEPT: &str = "it is not released, and no process keeps its valve";
 /// How often files and conditions are looked at.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// How long an agent that must stop tries to release.
+/// How long an agent that must stop tries to release, unless its valve is still open.
 const STOP_PATIENCE: Duration = Duration::from_secs(15);
 /// How long the host's addresses may take to appear, before a roster counts as one without this host.
 const ADDRESS_PATIENCE: Duration = Duration::from_secs(60);
@@ -126,6 +125,8 @@ impl Edge<'_> {
         let Some(agent) = machine else { return };
         if let Some((roster, seat)) = offered {
             agent.on_roster(clock::now(), roster, seat, &mut self.host);
+        } else if self.roster.latest() == Ok(None) {
+            agent.on_missing_roster(&mut self.host);
         }
         self.set_hindrance(agent);
         self.check_valve(agent);
@@ -246,7 +247,8 @@ impl Edge<'_> {
             let _ = self.paths.set(Flag::Released, true);
             self.host.remove_tables();
         } else if !has_time && self.is_holder_gone() {
-            notice::log_change(&mut self.start_error, holder::end_boot_if_armed(self.paths, UNKEPT).err());
+            let why = "it is not released, and no process keeps its valve";
+            notice::log_change(&mut self.start_error, holder::end_boot_if_armed(self.paths, why).err());
         }
     }
 
@@ -281,7 +283,8 @@ impl Edge<'_> {
         }
         agent.tick(clock::now(), &mut self.host);
         self.tell_reboot(agent);
-        notice::log_change(&mut self.valve, Some(sentence(agent.valve(clock::now())).to_owned()));
+        let state = agent.valve(clock::now()).text();
+        notice::log_change(&mut self.valve, Some(format!("This member is {state}.")));
     }
 
     /// Handles the flag of an opening. An older program leaves no note beside it, nor does one that finds /run full.
@@ -310,26 +313,8 @@ impl Edge<'_> {
         if agent.is_done(now) && (is_off || self.stopping_since.is_some()) {
             return Some(Ok(()));
         }
-        self.stopping_since.filter(|since| now >= *since + STOP_PATIENCE).map(|_| {
-            if self.is_holder_gone() {
-                holder::end_boot_if_armed(self.paths, UNKEPT)?;
-            }
-            Err("The agent ends without a release. Unless it is started again, the valve closes, and Incus waits \
-                 after the next boot."
-                .to_owned())
-        })
-    }
-}
-
-const fn sentence(valve: Valve) -> &'static str {
-    match valve {
-        Valve::Released => "This member is released.",
-        Valve::Open => "This member is armed.",
-        Valve::Releasing => "This member asks the others for its release.",
-        Valve::Closed => "This member's lease has ended.",
-        Valve::Barred => "This member's boot is barred.",
-        Valve::HoldsIncus => "Incus waits until the other members have released this one.",
-        Valve::OpenedByHand => "This member's valve was opened by hand.",
-        Valve::NotEnrolled => "The agent has lost its state. Run `apelora network-lease enable` again.",
+        let is_open = matches!(agent.valve(now), Valve::Open | Valve::Releasing);
+        let gives_up = !is_open && self.stopping_since.is_some_and(|since| now >= since + STOP_PATIENCE);
+        gives_up.then(|| Err("The agent ends without a release. Incus waits after the next boot.".to_owned()))
     }
 }

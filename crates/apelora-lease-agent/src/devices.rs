@@ -22,7 +22,7 @@ pub enum Role {
     Uplink,
     /// It sends only through other devices of this host.
     Stacked,
-    /// It leads to an instance, or back to the host.
+    /// It leads to an instance, back to the host, or nowhere.
     Inward,
 }
 
@@ -37,6 +37,7 @@ pub fn role(link: &Link) -> Role {
         // The shorter names are Docker's. A rewrite of the tables can fail if such a device leaves meanwhile.
         "veth" if is_named_by_incus("veth") || has_random_name("veth", 7) => Role::Inward,
         "tun" if is_named_by_incus("tap") => Role::Inward,
+        "dummy" => Role::Inward,
         "macvlan" | "macvtap" if link.lower.is_some() && is_named_by_incus("mac") => Role::Inward,
         "bridge" | "bond" | open_vswitch::KIND => Role::Stacked,
         "vlan" | "macvlan" | "macvtap" if link.lower.is_some() => Role::Stacked,
@@ -239,6 +240,8 @@ pub mod tests {
             Link { is_up: false, ..link(8, "ovs-system", "openvswitch") },
             Link { master: Some(8), ..link(9, "genev_sys_6081", "geneve") },
             link(10, "lan", "openvswitch"),
+            // Incus adds this to a managed bridge whose MTU is not 1500.
+            Link { master: Some(3), ..link(11, "br0-mtu", "dummy") },
         ];
         let with = |link| untested(&[&around[..], &[link]].concat());
         assert_eq!((with(port(4)), with(switch_port(5))), (None, None));

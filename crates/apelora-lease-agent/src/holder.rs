@@ -125,12 +125,10 @@ pub fn ended(paths: &Paths) -> Result<()> {
         return Ok(());
     }
     let has_time = Held::recorded(paths).is_some_and(|held| clock::now() + MARGIN < held.deadline);
-    if has_time && Daemon::Agent.is_running(paths) && power::shutdown_under_way(paths).is_none() {
-        return Err(
-            "The process that kept the valve has ended. The agent restarts the host, unless a new one or a \
-                    release comes before the lease ends."
-                .to_owned(),
-        );
+    // An agent watches the deadline. So does systemd, which runs this after each failed start, unless it is stopping.
+    let is_watched = Daemon::Agent.is_running(paths) || power::restarts_units(paths);
+    if has_time && is_watched && power::shutdown_under_way(paths).is_none() {
+        return Err("The holder has ended. The host restarts, unless a new one comes in time.".to_owned());
     }
     end_boot_if_armed(paths, "it is not released, and the process that kept its valve has ended")
 }

@@ -55,7 +55,7 @@ Commands for the units:
   agent        Renew the lease, and answer the peers
                  --no-systemd: the caller runs `valve`, `valve-ended` and, before Incus, `wait`
   valve        Keep the valve's tables in the kernel
-  valve-ended  Restart the host if `valve` has left a valve that no agent can save in time
+  valve-ended  Restart the host if `valve` has left a valve that no new `valve` can take over in time
   wait         Wait until Incus may start
 
 --root DIR is put before the paths of all files. The valve and a restart still act on this host.";

@@ -19,7 +19,8 @@ pub const CLOSED: &str = "This member's valve is closed: its network lease has e
     send anything. It opens by itself when the agents of other members answer this one's.";
 pub const BARRED: &str = "This member's valve is closed for the rest of this boot: the other members have barred it, \
     and may run its instances.";
-pub const LOST_STATE: &str = "The agent has lost its state. Run `apelora network-lease enable` again.";
+pub const LOST_STATE: &str =
+    "The agent has lost its state, or was rolled back. Run `apelora network-lease enable` again.";
 pub const HOLDS_INCUS: &str = "Incus waits on this member: it was armed before this boot, so its instances may run \
     elsewhere. Incus starts when the agents of other members answer this one's.";
 

@@ -31,6 +31,13 @@ pub fn shutdown_under_way(paths: &Paths) -> Option<RebootCommand> {
     })
 }
 
+/// Whether systemd is known to restart the unit that has just ended. After a timeout, it may have been stopping it.
+#[expect(clippy::disallowed_methods, reason = "systemd passes the result in the environment")]
+pub fn restarts_units(paths: &Paths) -> bool {
+    let is_running = || systemctl(&["is-system-running"], PATIENCE).is_some_and(|it| it.trim() != "stopping");
+    std::env::var("SERVICE_RESULT").as_deref() != Ok("timeout") && (!paths.has_systemd() || is_running())
+}
+
 /// Restarts the host, or powers it off if it was about to. `why` is a clause. Returns only if the kernel refuses.
 pub fn end_boot(paths: &Paths, why: &str) -> Result<()> {
     let command = shutdown_under_way(paths).unwrap_or(RebootCommand::Restart);

@@ -8,7 +8,7 @@
 //! virtual machine belong to the socket of its tap device.
 
 use std::fmt::Display;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use apelora_lease::Time;
@@ -206,11 +206,13 @@ impl Rules {
 
     fn frames_that_pass(&self) -> Vec<String> {
         let mark = self.mark;
-        let own_v4 = set(self.network.addresses.iter().filter(|address| address.is_ipv4()));
-        let own_v4_bits = set(self.network.addresses.iter().filter_map(|address| match address {
-            IpAddr::V4(address) => Some(format!("{:#010x}", address.to_bits())),
+        // An ARP probe (RFC 5227) has no sender address. NetworkManager restores an address only after sending one.
+        let own_v4 = self.network.addresses.iter().filter_map(|address| match address {
+            IpAddr::V4(address) => Some(*address),
             IpAddr::V6(_) => None,
-        }));
+        });
+        let senders = own_v4.chain([Ipv4Addr::UNSPECIFIED]);
+        let sender_bits = set(senders.clone().map(|address| format!("{:#010x}", address.to_bits())));
         let macs = set(self.network.macs.iter().map(|mac| mac.map(|byte| format!("{byte:02x}")).join(":")));
         // A frame loses its socket if Open vSwitch copies it, or looks at it in user space. It keeps its mark. What the valve
         // needs in order to open again must pass all the same.
@@ -228,10 +230,10 @@ impl Rules {
             // LACP, and 802.1X, without which the switch would keep the port shut. This reads the type in the frame,
             // because a container's raw socket on a macvlan can give any frame any `meta protocol`.
             Some("meta pkttype host @ll,96,16 { 0x8809, 0x888e }".to_owned()),
-            own_v4.map(|own| format!("meta pkttype host arp saddr ip {own}")),
+            set(senders).map(|own| format!("meta pkttype host arp saddr ip {own}")),
             // A bond's ARP monitor writes the tag into the frame if the VLAN is above a bridge, and `arp` then matches
             // nothing. Without its probes, the bond takes all its ports down.
-            own_v4_bits.map(|own| format!("meta pkttype host {IS_TAGGED_ARP} @ll,256,32 {own}")),
+            sender_bits.map(|own| format!("meta pkttype host {IS_TAGGED_ARP} @ll,256,32 {own}")),
             // DHCP from a raw socket: the ports 68 and 67 behind a header without options.
             macs.map(|own| {
                 format!(

@@ -180,6 +180,7 @@ mod tests {
             port(2, link(3, "bond0", "bond")),
             port(3, link(4, "eno1", "")),
             port(2, link(5, "tap0a1b2c3d", "tun")),
+            port(2, link(7, "br0-mtu", "dummy")),
         ];
         assert_eq!(hindrance(&layout(&stack), false), "");
         for kind in ["vxlan", "tun"] {

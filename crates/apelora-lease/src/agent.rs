@@ -9,7 +9,7 @@ mod promises;
 
 use serde::{Deserialize, Serialize};
 
-use crate::message::{Answer, Ask, MAX_HINDRANCE, Order, Quote, Reboot};
+use crate::message::{Answer, Ask, MAX_AGE, MAX_HINDRANCE, Order, OwnRecord, Quote, Reboot};
 use crate::roster::{Member, peers_for_proof};
 use crate::wire::LEADER;
 use crate::{
@@ -39,7 +39,7 @@ pub struct Stored {
     pub roster: Roster,
     /// The member's seat; `None` if the roster does not name it.
     pub seat: Option<Seat>,
-    /// False if an earlier state with this roster may have been lost, and its bars with it.
+    /// False if an earlier state with this roster may have been lost or rolled back, and its bars with it.
     pub is_enrolled: bool,
     /// The kernel's id of the boot that `boot` counts.
     pub kernel: String,
@@ -219,8 +219,6 @@ impl Agent {
     }
 
     /// Handles the content of the roster's file. `seat` is this host's seat in it. Call this regularly.
-    ///
-    /// A missing or damaged file is no news: the agent goes on with the roster that it has.
     pub fn on_roster(&mut self, now: Time, roster: &Roster, seat: Option<Seat>, host: &mut impl Host) {
         let current = &self.stored.roster;
         let is_same = roster.is_same_as(current);
@@ -248,6 +246,13 @@ impl Agent {
                     stored.roster.phase = roster.phase;
                 }
             });
+        }
+    }
+
+    /// Handles a missing roster file, as on a removed host. Until it is back, the member releases and is no witness.
+    pub fn on_missing_roster(&mut self, host: &mut impl Host) {
+        if self.stored.roster.phase == Phase::On {
+            self.change(host, |stored| stored.roster.phase = Phase::Releasing);
         }
     }
 
@@ -307,7 +312,7 @@ impl Agent {
             && self.stored.seat.is_some_and(|own| own != from)
             && usize::from(from) < self.peers.len();
         match message {
-            Message::Ask(ask) if is_peer => self.on_ask(now, from.into(), *ask, host).map(Message::Answer),
+            Message::Ask(ask) if is_peer => Some(Message::Answer(self.on_ask(now, from.into(), *ask, host))),
             Message::Answer(answer) if is_peer => {
                 self.on_answer(now, from.into(), *answer, host);
                 None
@@ -396,16 +401,14 @@ impl Agent {
             self.hindrance.as_deref()
         };
         let mut peers: Vec<_> = (0..self.peers.len()).map(|seat| self.record(now, seat)).collect();
-        let own = self.stored.seat.and_then(|seat| peers.get_mut(usize::from(seat)));
-        if let Some(own) = own {
-            match self.reboot(now) {
-                Some(reboot) => own.tell_reboot(reboot),
-                None => {
-                    own.tell_company(now.saturating_sub(self.alone_at));
-                    own.boot = self.closure.map_or(0, Closure::pack);
-                }
-            }
-        }
+        let own = self.stored.seat.and_then(|seat| peers.get_mut(usize::from(seat))).map(std::mem::take);
+        let reboot = self.reboot(now);
+        let own = OwnRecord {
+            age_ms: own.unwrap_or_default().promised_ms,
+            connected_for: reboot.is_none().then(|| now.saturating_sub(self.alone_at).min(MAX_AGE)),
+            closure: self.closure.filter(|_| reboot.is_none()),
+            reboot,
+        };
         Report {
             quote: Quote { boot: self.stored.boot, at: now },
             phase: self.stored.roster.phase,
@@ -413,6 +416,7 @@ impl Agent {
             is_wished_armed: self.stored.is_wished_armed,
             hindrance: hindrance.map(str::to_owned),
             peers,
+            own,
         }
     }
 

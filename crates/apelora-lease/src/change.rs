@@ -67,10 +67,10 @@ pub fn next(wanted: Wanted, facts: &Facts) -> Step {
         return if wanted == Wanted::Off { Step::Done } else { refusal.unwrap_or(Step::Replace) };
     };
     let is_wanted = wanted == Wanted::Same;
-    let needs_new_roster = round
-        .members()
-        .filter_map(|(_, report)| report)
-        .any(|it| it.valve == Valve::NotEnrolled || it.hindrance.as_deref() == Some(OPEN_VSWITCH_IS_NEW));
+    let needs_new_roster = round.members().any(|(name, report)| {
+        let is_stuck = |it: &Report| it.is_outside() || it.hindrance.as_deref() == Some(OPEN_VSWITCH_IS_NEW);
+        report.is_some_and(is_stuck) || round.is_rolled_back(name)
+    });
     let stays = is_wanted && !needs_new_roster && !facts.has_asked;
     match roster.phase {
         // Nobody can arm in a generation that has never been on.
@@ -114,7 +114,7 @@ fn behind(name: &str) -> String {
 /// Names the way past a bar; `None` if the member has none, or its agent shows that the barred boot is over.
 fn barred(name: &str, round: &Round) -> Option<String> {
     let way = match round.report(name).map(|report| report.valve) {
-        _ if !round.standing(name).is_barred() => return None,
+        valve if valve != Some(Valve::Barred) && !round.standing(name).is_barred() => return None,
         Some(Valve::NotEnrolled) => return None,
         Some(_) => "Reboot it with `reboot -f -n`".to_owned(),
         None => format!(
@@ -188,7 +188,9 @@ fn after_trial(roster: &Roster, round: &Round, waited: Duration) -> Step {
             }
         }
     };
-    let (mut causes, hindrances) = (Vec::from_iter(round.members().filter_map(fault)), hindrances(round));
+    let mut causes: Vec<_> = round.members().filter_map(fault).collect();
+    let hindered = round.members().filter_map(|(name, report)| Some((name, report?.hindrance.as_ref()?)));
+    let hindrances: Vec<_> = hindered.map(|(name, why)| format!("{name} cannot arm: {why}")).collect();
     if waited < TRIAL_TIME && !(causes.is_empty() && hindrances.is_empty()) {
         return Step::Wait;
     }
@@ -203,10 +205,4 @@ fn after_trial(roster: &Roster, round: &Round, waited: Duration) -> Step {
         );
     }
     Step::Refuse(causes)
-}
-
-/// Says which members cannot arm, and why.
-fn hindrances(round: &Round) -> Vec<String> {
-    let hindered = round.members().filter_map(|(name, report)| Some((name, report?.hindrance.as_ref()?)));
-    hindered.map(|(name, hindrance)| format!("{name} cannot arm: {hindrance}")).collect()
 }

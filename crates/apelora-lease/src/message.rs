@@ -1,12 +1,13 @@
 //! What agents and the leader say to each other.
 //!
-//! The order of variants and fields is the format on the wire. Only add variants, at the end.
+//! The order of variants and fields is the format on the wire. Only add variants, at the end. Versions up to 0.3.0
+//! drop a message that has more fields than they know.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{BARRED_REBOOT, Phase, Seat, Time};
+use crate::{Closure, Phase, Seat, Time};
 
 /// The longest [`Report::hindrance`], in bytes.
 pub const MAX_HINDRANCE: usize = 240;
@@ -59,7 +60,7 @@ pub struct Answer {
 /// What a peer promises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Grant {
-    /// Nothing, because its roster is on trial or it cannot store the new boot.
+    /// Nothing, because its roster is on trial, it cannot store the new boot, or the request is outdated.
     Nothing,
     /// Not to confirm a bar for [`crate::WAIT`].
     Timed,
@@ -107,7 +108,7 @@ pub enum Valve {
     HoldsIncus,
     /// A person has opened the valve, and the member is not released yet.
     OpenedByHand,
-    /// The agent has lost its state, and takes no part until there is a new roster. There is no valve.
+    /// Its state is lost or rolled back, so the agent takes no part until there is a new roster. There is no valve.
     NotEnrolled,
 }
 
@@ -128,7 +129,7 @@ impl Valve {
 }
 
 /// When a barred member reboots by itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reboot {
     /// After this time at the latest.
     Within(Duration),
@@ -149,9 +150,24 @@ pub struct Report {
     pub is_wished_armed: bool,
     /// Why its member must not arm, as a clause with the remedy.
     pub hindrance: Option<String>,
-    /// Its records, by seat. The one for its own seat has the agent's age as that of the last promise, and uses
-    /// the other fields for what the agent tells about itself.
+    /// Its records, by seat. The one for its own seat is empty.
     pub peers: Vec<Record>,
+    /// What it reports about itself. [`crate::wire`] encodes this.
+    #[serde(skip)]
+    pub own: OwnRecord,
+}
+
+/// What an agent reports about itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct OwnRecord {
+    /// The time since it started or took its roster, rounded as [`Record::promised_ms`] is.
+    pub age_ms: u64,
+    /// For how long it has heard enough peers for a lease; `None` if it is barred, or its version is too old.
+    pub connected_for: Option<Duration>,
+    /// When its valve was last closed.
+    pub closure: Option<Closure>,
+    /// When its member reboots; `None` unless it is barred.
+    pub reboot: Option<Reboot>,
 }
 
 impl Report {
@@ -163,16 +179,17 @@ impl Report {
 
     /// Whether the agent takes part in no proof any more, and will take a new roster as soon as it sees one.
     pub fn allows_new_roster(&self) -> bool {
-        self.phase == Phase::Releasing
-            && matches!(
-                self.valve,
-                Valve::Released | Valve::NotEnrolled | Valve::HoldsIncus | Valve::OpenedByHand
-            )
+        self.phase == Phase::Releasing && (self.valve == Valve::Released || self.is_outside())
+    }
+
+    /// Whether the member has no valve, and is not released either. A new roster ends that.
+    pub const fn is_outside(&self) -> bool {
+        matches!(self.valve, Valve::NotEnrolled | Valve::HoldsIncus | Valve::OpenedByHand)
     }
 }
 
 /// What an agent knows about one peer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Record {
     /// The newest boot that it has made a promise to; 0 if none.
     pub boot: u64,
@@ -197,35 +214,5 @@ impl Record {
     /// Whether the newest boot that it knows is barred.
     pub const fn is_barred(&self) -> bool {
         self.bar > 0 && self.bar >= self.boot
-    }
-
-    /// Puts into the own record of an agent that is not barred for how long it has heard enough peers for a lease.
-    pub(crate) fn tell_company(&mut self, time: Duration) {
-        self.boot_known_secs = u32::try_from(time.min(MAX_AGE).as_secs()).ok();
-    }
-
-    /// Reads that from an agent's own record. An older agent tells nothing.
-    pub(crate) fn told_company(&self) -> Option<Duration> {
-        self.boot_known_secs.filter(|_| self.bar == 0).map(|secs| Duration::from_secs(secs.into()))
-    }
-
-    /// Puts `reboot` into the unused fields `bar` and `boot_known_secs` of an agent's record of its own seat.
-    ///
-    /// Older leaders would refuse a report with a new field.
-    pub(crate) fn tell_reboot(&mut self, reboot: Reboot) {
-        self.bar = 1;
-        self.boot_known_secs = match reboot {
-            Reboot::Within(left) => u32::try_from(left.as_millis().div_ceil(1_000)).ok(),
-            Reboot::Postponed => None,
-        };
-    }
-
-    /// Reads that from the own record of a barred agent. An older agent tells nothing, and never postpones.
-    pub(crate) fn told_reboot(&self) -> Reboot {
-        match self.boot_known_secs {
-            _ if self.bar == 0 => Reboot::Within(BARRED_REBOOT),
-            Some(secs) => Reboot::Within(Duration::from_secs(secs.into())),
-            None => Reboot::Postponed,
-        }
     }
 }

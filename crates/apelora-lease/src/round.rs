@@ -1,20 +1,23 @@
 //! The leader's side: what the agents' reports prove, and the orders that follow from them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::message::{Order, Record};
-use crate::roster::{peers_for_lease, peers_for_proof};
-use crate::{Closure, Phase, Reboot, Report, Roster, SILENCE, Seat, Valve, WAIT};
+use crate::roster::{Member, peers_for_lease, peers_for_proof};
+use crate::{Phase, Report, Roster, SILENCE, Seat, Valve, WAIT};
 
 /// The agents' answers to one request that went to all of them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Round {
     generation: u64,
-    phase: Phase,
-    has_one_network: bool,
+    /// The phase of the asker's roster.
+    pub phase: Phase,
     /// By seat.
-    reports: Vec<(String, Option<Report>)>,
+    reports: Vec<(Member, Option<Report>)>,
+    /// The addresses that have carried an answer.
+    pub answered: BTreeSet<IpAddr>,
 }
 
 /// What a round says about one member.
@@ -51,19 +54,13 @@ impl Orders {
     pub fn for_seat(&self, roster: &Roster, seat: Seat) -> Option<Order> {
         self.by_seat.get(&seat).filter(|_| roster.generation == self.generation).cloned()
     }
-
-    /// Whether no agent gets an order.
-    pub fn is_empty(&self) -> bool {
-        self.by_seat.is_empty()
-    }
 }
 
 impl Round {
     /// Begins a round in which nobody has answered.
     pub fn new(roster: &Roster) -> Self {
-        let reports = roster.members.iter().map(|member| (member.name.clone(), None)).collect();
-        let has_one_network = roster.members.iter().all(|member| member.addresses.len() == 1);
-        Self { generation: roster.generation, phase: roster.phase, has_one_network, reports }
+        let reports = roster.members.iter().map(|member| (member.clone(), None)).collect();
+        Self { generation: roster.generation, phase: roster.phase, reports, answered: BTreeSet::new() }
     }
 
     /// Adds an answer to this round's request.
@@ -79,28 +76,25 @@ impl Round {
         self.reports.iter().all(|(_, report)| report.is_some())
     }
 
-    /// The generation of the roster.
-    pub const fn generation(&self) -> u64 {
-        self.generation
+    /// The member's addresses in the roster.
+    pub fn addresses(&self, member: &str) -> &[IpAddr] {
+        self.seat(member).map_or(&[], |seat| &self.reports[seat].0.addresses)
     }
 
-    /// The phase of the asker's roster.
-    pub const fn phase(&self) -> Phase {
-        self.phase
-    }
-
-    /// Whether no member of the roster has a second address.
-    pub const fn has_one_network(&self) -> bool {
-        self.has_one_network
+    /// Renames the member's seat, which another machine holds. That one stays a witness, but proves nothing for it.
+    pub fn unseat(&mut self, member: &str) {
+        if let Some((former, _)) = self.reports.iter_mut().find(|(it, _)| it.name == member) {
+            former.name = format!("the former {member}");
+        }
     }
 
     /// The roster's members, each with its agent's report.
     pub fn members(&self) -> impl Iterator<Item = (&str, Option<&Report>)> {
-        self.reports.iter().map(|(name, report)| (name.as_str(), report.as_ref()))
+        self.reports.iter().map(|(member, report)| (member.name.as_str(), report.as_ref()))
     }
 
     fn seat(&self, member: &str) -> Option<usize> {
-        self.reports.iter().position(|(name, _)| name == member)
+        self.reports.iter().position(|(it, _)| it.name == member)
     }
 
     /// Whether the roster names `member`.
@@ -124,12 +118,10 @@ impl Round {
 
     /// The records that can count towards a proof.
     fn timed(&self, member: &str) -> impl Iterator<Item = &Record> {
-        self.records(member).filter(|(phase, it)| Self::counts(*phase, it)).map(|(_, it)| it)
-    }
-
-    /// Once a roster is being replaced, a member may leave it without a word to its peers.
-    fn counts(phase: Phase, record: &Record) -> bool {
-        phase == Phase::On && record.is_timed
+        // Once a roster is being replaced, a member may leave it without a word to its peers.
+        self.records(member)
+            .filter(|&(phase, record)| phase == Phase::On && record.is_timed)
+            .map(|(_, it)| it)
     }
 
     fn majority(&self) -> usize {
@@ -163,12 +155,12 @@ impl Round {
     /// A peer that has restarted reports its own age in place of the promise's, so that does not count.
     pub fn last_renewal(&self, member: &str) -> Option<Duration> {
         let (seat, boot) = (self.seat(member)?, self.newest_boot(member));
-        let renewal = |(from, (_, report)): (usize, (&str, Option<&Report>))| {
-            let (record, own) = (report?.peers[seat], report?.peers[from]);
-            (record.is_timed && record.boot == boot && record.promised_ms < own.promised_ms)
+        let renewal = |report: &Report| {
+            let record = report.peers[seat];
+            (record.is_timed && record.boot == boot && record.promised_ms < report.own.age_ms)
                 .then(|| record.promised())
         };
-        self.members().enumerate().filter_map(renewal).min()
+        self.members().filter_map(|(_, report)| renewal(report?)).min()
     }
 
     /// Whether the member has fallen silent in a network that had worked for `calm`, and has worked ever since.
@@ -177,15 +169,12 @@ impl Round {
     /// Nor does that of a released member, which may have been stopped long before.
     pub fn has_failed_alone(&self, member: &str, calm: Duration) -> bool {
         let Some(seat) = self.seat(member) else { return false };
-        let has_witnessed = |(from, (_, report)): &(usize, (&str, Option<&Report>))| {
-            report.is_some_and(|it| {
-                it.peers[seat].is_timed
-                    && it.peers[*from].told_company() >= Some(it.peers[seat].promised() + calm)
-            })
+        let has_witnessed = |it: &&Report| {
+            it.peers[seat].is_timed && it.own.connected_for >= Some(it.peers[seat].promised() + calm)
         };
         self.report(member).is_none()
             && self.records(member).all(|(_, record)| record.promised() >= SILENCE)
-            && self.members().enumerate().filter(has_witnessed).count() >= self.majority()
+            && self.members().filter_map(|(_, it)| it).filter(has_witnessed).count() >= self.majority()
     }
 
     /// Whether the member's own agent says that it has no valve, although its peers may take it for armed.
@@ -200,15 +189,16 @@ impl Round {
         })
     }
 
-    /// When the member reboots by itself; `None` unless its own agent reports that it is barred.
-    pub fn reboot(&self, member: &str) -> Option<Reboot> {
-        let report = self.report(member).filter(|report| report.valve == Valve::Barred)?;
-        Some(report.peers[self.seat(member)?].told_reboot())
-    }
-
-    /// When the member's valve was last closed; `None` unless its own agent reports that.
-    pub fn closure(&self, member: &str) -> Option<Closure> {
-        Closure::unpack(self.report(member)?.peers[self.seat(member)?].boot)
+    /// Whether the member's state is older than what its peers know of it. An agent up to 0.3.0 does not notice that.
+    pub fn is_rolled_back(&self, member: &str) -> bool {
+        // A state that was lost has no records.
+        let report = self.report(member).filter(|report| report.peers.iter().any(|it| it.boot > 0));
+        report.is_some_and(|Report { valve, quote, .. }| {
+            // The peers cannot have known a boot before it began. Their clocks may be faster.
+            let known = (self.newest_boot(member), self.boot_known_for(member).unwrap_or_default());
+            *valve == Valve::NotEnrolled
+                || known > (quote.boot, quote.at.saturating_add(quote.at / 8 + SILENCE))
+        })
     }
 
     /// Whether a majority holds fresh timed promises, so that a failure now would be proven.
@@ -232,11 +222,8 @@ impl Round {
     /// The peers that have barred the member's newest boot. They need not be a majority.
     pub fn barred_by(&self, member: &str) -> impl Iterator<Item = &str> {
         let (seat, boot) = (self.seat(member), self.newest_boot(member));
-        let has_barred = move |from: usize, report: &Report| {
-            seat.is_some_and(|seat| seat != from && report.peers[seat].bar >= boot.max(1))
-        };
-        let peers = self.members().enumerate();
-        peers.filter_map(move |(from, (peer, report))| has_barred(from, report?).then_some(peer))
+        let has_barred = move |report: &Report| Some(report.peers[seat?].bar >= boot.max(1));
+        self.members().filter_map(move |(peer, report)| has_barred(report?)?.then_some(peer))
     }
 
     /// The peers that do not answer the member's agent.

@@ -1,12 +1,21 @@
 //! Turns messages into authenticated datagrams, and back.
 //!
 //! A datagram is the format's version, the sender's seat, the receiver's seat, the message in postcard's encoding, and
-//! an HMAC-SHA-256 of the roster and all that. Nothing is parsed before the HMAC is verified.
+//! an HMAC-SHA-256 of the roster and all that. Nothing is parsed before the HMAC is verified. Bytes between the message
+//! and the HMAC are ignored, so that a later version can add fields.
+//!
+//! Leaders up to 0.3.0 drop such datagrams. So a report's [`OwnRecord`] travels in the [`Record`] of the sender's seat:
+//!
+//! * `promised_ms` is the agent's age, and `boot` is its closure: a number of 6 bits, then two times.
+//! * If `bar` is 1, `boot_known_secs` is the time until the reboot. Otherwise it is the time for which it was connected.
+
+use std::time::Duration;
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
-use crate::{Message, Roster, Seat};
+use crate::message::{OwnRecord, Record};
+use crate::{BARRED_REBOOT, Closure, Message, Reboot, Roster, Seat, Valve};
 
 /// The seat of the leader and of commands.
 pub const LEADER: Seat = Seat::MAX;
@@ -15,6 +24,9 @@ pub const MAX_DATAGRAM: usize = 1232;
 
 const VERSION: u8 = 1;
 const TAG_LEN: usize = 32;
+/// The bits of each time of a closure, in seconds. They last for 17 years after a boot.
+const TIME_BITS: u32 = 29;
+const TIME_MAX: u64 = (1 << TIME_BITS) - 1;
 
 /// Seals and opens the datagrams of one seat in one roster.
 #[derive(Clone)]
@@ -42,8 +54,14 @@ impl Wire {
 
     /// Returns the datagram that carries `message` to the seat `to`.
     pub fn seal(&self, to: Seat, message: &Message) -> Vec<u8> {
+        let mut message = message.clone();
+        if let Message::Report(_, report) = &mut message
+            && let Some(record) = report.peers.get_mut(usize::from(self.own))
+        {
+            *record = encode_own(report.own);
+        }
         // Writing to a vector cannot fail.
-        let mut datagram = postcard::to_extend(message, vec![VERSION, self.own, to]).unwrap_or_default();
+        let mut datagram = postcard::to_extend(&message, vec![VERSION, self.own, to]).unwrap_or_default();
         let tag = self.keyed.clone().chain_update(&datagram).finalize();
         datagram.extend_from_slice(&tag.into_bytes());
         datagram
@@ -58,7 +76,37 @@ impl Wire {
         if to != self.own || from == self.own || !is_known {
             return None;
         }
-        let (message, rest) = postcard::take_from_bytes(body).ok()?;
-        rest.is_empty().then_some((from, message))
+        let mut message = postcard::from_bytes(body).ok()?;
+        if let Message::Report(_, report) = &mut message {
+            report.own = decode_own(std::mem::take(report.peers.get_mut(usize::from(from))?), report.valve);
+        }
+        Some((from, message))
     }
+}
+
+/// The times of a closure are rounded outwards, and the time until the reboot up.
+fn encode_own(own: OwnRecord) -> Record {
+    let closure = own.closure.map_or(0, |Closure { number, from, until }| {
+        let (from, until) = (from.as_secs().min(TIME_MAX), until.as_secs().min(TIME_MAX - 1) + 1);
+        (number << (2 * TIME_BITS)) | (from << TIME_BITS) | until
+    });
+    let boot_known_secs = match own.reboot {
+        Some(Reboot::Within(left)) => u32::try_from(left.as_millis().div_ceil(1_000)).ok(),
+        Some(Reboot::Postponed) => None,
+        None => own.connected_for.and_then(|time| u32::try_from(time.as_secs()).ok()),
+    };
+    let bar = own.reboot.is_some().into();
+    Record { boot: closure, bar, promised_ms: own.age_ms, boot_known_secs, ..Record::default() }
+}
+
+/// An agent of 0.2.0 sends only its age, and never postpones its reboot.
+fn decode_own(record: Record, valve: Valve) -> OwnRecord {
+    let (number, time) = (record.boot >> (2 * TIME_BITS), |bits: u64| Duration::from_secs(bits & TIME_MAX));
+    let closure = Closure { number, from: time(record.boot >> TIME_BITS), until: time(record.boot) };
+    let known = record.boot_known_secs.map(|secs| Duration::from_secs(secs.into()));
+    let (connected_for, reboot) = match record.bar {
+        0 => (known, (valve == Valve::Barred).then_some(Reboot::Within(BARRED_REBOOT))),
+        _ => (None, Some(known.map_or(Reboot::Postponed, Reboot::Within))),
+    };
+    OwnRecord { age_ms: record.promised_ms, connected_for, closure: (number > 0).then_some(closure), reboot }
 }

@@ -17,14 +17,20 @@ pub(crate) const SHOW: &str = "apelora network-lease show";
 /// This needs only the agents' reports, because closed valves also make the member list unreadable.
 pub(crate) fn closed(facts: &Facts<'_>, placed: &[Placed<'_>]) -> Vec<Finding> {
     let with = |valve: Valve| -> Names {
-        let is_meant =
-            |server: &&Server<'_>| server.valve() == Some(valve) && !server.is_barred() && !server.is_off();
+        let is_meant = |server: &&Server<'_>| {
+            // `roster_outdated` explains why Incus waits after a rollback.
+            let is_explained = valve == Valve::HoldsIncus && server.is_rolled_back();
+            server.valve() == Some(valve) && !server.is_barred() && !server.is_off() && !is_explained
+        };
         facts.members().filter(is_meant).map(|server| server.name).collect()
     };
     let (closed, waiting) = (with(Valve::Closed), with(Valve::HoldsIncus));
     let (has, its) = (closed.pick("has", "have"), closed.pick("its", "their"));
     let cut_off = format!("{closed} {has} no network lease, so {its} instances run and are cut off.");
-    let waits = format!("Incus does not start on {waiting}, because too few members answer the agent there.");
+    let waits = format!(
+        "Incus does not start on {waiting}, because too few members answer the agent there. After a rollback of the \
+         system disk, run `apelora network-lease enable`."
+    );
     let calls = call_to(&closed, Code::ValveClosed, &cut_off).into_iter();
     let calls = calls.chain(call_to(&waiting, Code::IncusWaits, &waits));
     let barred = facts.members().filter_map(|server| barred(server, placed));
@@ -72,10 +78,27 @@ pub(crate) fn warnings(facts: &Facts<'_>, leading: &CurrentPass<'_>) -> Vec<Find
 
 /// Warns if the lease uses only one network, because its failure would close all valves.
 pub(crate) fn single_network(facts: &Facts<'_>) -> Option<Draft> {
-    let sentence = "The network lease uses only the cluster's network. If that fails, all valves close, which stops the \
-                    traffic on every other network too. `apelora network-lease enable` offers those that the members share.";
-    let mut leases = facts.members().filter_map(|server| server.network_lease.as_ref());
-    leases.any(|lease| lease.has_one_network).then(|| finding(Code::SingleNetwork, sentence.to_owned()))
+    let leases = || facts.members().filter_map(|server| Some((server.name, server.network_lease.as_ref()?)));
+    let single: Names = leases().filter(|(_, lease)| lease.has_one_network).map(|(name, _)| name).collect();
+    let unanswered: Names = leases().flat_map(|(_, lease)| &lease.unanswered_addresses).collect();
+    let sentence = if single.is_empty() {
+        return None;
+    } else if !unanswered.is_empty() {
+        format!(
+            "The second network of the network lease is not known to work for {single}: no agent answers the worker at \
+             {unanswered}. Open the lease's UDP port there, or a failure of the other network closes the valves."
+        )
+    } else if leases().any(|(_, lease)| !lease.has_one_network && lease.unarmed.is_none()) {
+        format!(
+            "The network lease has no second network for {single}. `apelora network-lease enable` offers those that \
+             the members share."
+        )
+    } else {
+        "The network lease uses only the cluster's network. If that fails, all valves close, which stops the traffic on \
+         every other network too. `apelora network-lease enable` offers those that the members share."
+            .to_owned()
+    };
+    Some(finding(Code::SingleNetwork, sentence))
 }
 
 /// The members that run without a lock, and are not armed for this reason.
@@ -143,20 +166,43 @@ fn outdated_roster(facts: &Facts<'_>) -> Option<Draft> {
     let is_meant = |server: &&Server<'_>| {
         // Its Incus may be waiting for that command.
         server.valve() == Some(Valve::NotEnrolled)
+            || server.is_rolled_back()
             || (server.runs()
                 && matches!(server.unarmed(), Some(Unarmed::NotInRoster | Unarmed::RosterOutdated)))
     };
     let names: Names = facts.members().filter(is_meant).map(|server| server.name).collect();
-    let cause = format!(
-        "A server has joined, left or lost its state since the network lease was switched on, so the lease does not \
-         protect {names}."
-    );
-    call_to(&names, Code::RosterOutdated, &cause)
+    let rolled_back: Names = facts.members().filter(|it| it.is_rolled_back()).map(|it| it.name).collect();
+    let lease = facts.members().find_map(|server| server.network_lease.as_ref());
+    let former: Names = lease.into_iter().flat_map(|lease| &lease.former_members).collect();
+    let mut sentences = Vec::new();
+    if !rolled_back.is_empty() {
+        sentences.push(format!(
+            "The system disk of {rolled_back} was rolled back, so Incus may wait there. The network lease does not \
+             protect {names}."
+        ));
+    } else if !names.is_empty() {
+        sentences.push(format!(
+            "A server has joined, left or lost its state since the network lease was switched on, so the lease does not \
+             protect {names}."
+        ));
+    }
+    if !former.is_empty() {
+        sentences.push(format!(
+            "The roster of the network lease still names {former}, which {} left the cluster or changed address. Powering off too many such \
+             servers can isolate the others.",
+            former.pick("has", "have")
+        ));
+    }
+    (!sentences.is_empty()).then(|| call(Code::RosterOutdated, &sentences.join(" ")).about(&names))
 }
 
 impl Server<'_> {
     fn valve(&self) -> Option<Valve> {
         self.network_lease.as_ref()?.valve.as_ref().and_then(OpenEnum::known)
+    }
+
+    fn is_rolled_back(&self) -> bool {
+        self.network_lease.as_ref().is_some_and(|lease| lease.is_rolled_back)
     }
 
     fn unarmed(&self) -> Option<Unarmed> {

@@ -88,6 +88,7 @@ pub(crate) fn from_incus(
             heartbeat: member
                 .last_heartbeat()
                 .map(|heartbeat| LastHeartbeat { at: HeartbeatTime(heartbeat.at), age: heartbeat.age }),
+            address: address(&member.url).map(|it| it.to_canonical()).filter(|it| !it.is_loopback()),
         })
     };
     let members = answer.members.iter().map(listed).collect::<Result<Vec<_>, _>>()?;

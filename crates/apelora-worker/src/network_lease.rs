@@ -18,6 +18,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long a worker waits for the agents' answers.
 const ROUND_WAIT: Duration = Duration::from_millis(300);
+/// How long a complete round waits for the answers over further networks, before and after it asks again.
+const SECOND_NETWORK_WAIT: Duration = Duration::from_millis(100);
 /// Time limit for reading the roster's file.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// No roster is longer.
@@ -84,8 +86,8 @@ pub fn read_roster(path: &Path) -> Result<Option<Roster>, String> {
     }
 }
 
-/// Sends `orders` to all addresses of all agents, and collects their reports until all have answered or `wait` is
-/// over. After half that time, those that have not answered are asked again.
+/// Sends `orders` to all addresses of all agents, and collects their reports until all addresses have answered or
+/// `wait` is over. After half that time, those that have not answered are asked again.
 ///
 /// # Errors
 /// Fails if not one request could be sent.
@@ -96,22 +98,26 @@ pub async fn ask(roster: &Roster, orders: &Orders, wait: Duration) -> io::Result
     let (wire, mut round) = (Wire::new(roster, LEADER), Round::new(roster));
     let sockets = Sockets::open().await;
     let (mut is_sent, mut failure) = (false, None);
+    let is_awaited = |round: &Round, address: &IpAddr| !round.answered.contains(&address.to_canonical());
     for end in [began + wait / 2, began + wait] {
         let attempt = async {
-            for (seat, member) in roster.seats().filter(|(_, member)| round.report(&member.name).is_none()) {
+            for (seat, member) in roster.seats() {
                 let request = wire.seal(seat, &Message::Check(nonce, orders.for_seat(roster, seat)));
-                for address in &member.addresses {
+                for address in member.addresses.iter().filter(|address| is_awaited(&round, address)) {
                     match sockets.send(&request, *address, roster.port).await {
                         Ok(()) => is_sent = true,
                         Err(error) => failure = Some(error),
                     }
                 }
             }
-            while !round.is_complete() {
-                if let Some((seat, Message::Report(answered, report))) = wire.open(&sockets.receive().await)
+            while roster.members.iter().flat_map(|it| &it.addresses).any(|it| is_awaited(&round, it)) {
+                let patience = if round.is_complete() { SECOND_NETWORK_WAIT } else { wait };
+                let Ok((datagram, source)) = timeout(patience, sockets.receive()).await else { break };
+                if let Some((seat, Message::Report(answered, report))) = wire.open(&datagram)
                     && answered == nonce
                 {
                     round.add(seat, report);
+                    round.answered.insert(source.to_canonical());
                 }
             }
         };
@@ -139,7 +145,7 @@ impl Sockets {
         socket.send_to(datagram, (address, port)).await.map(drop)
     }
 
-    async fn receive(&self) -> Vec<u8> {
+    async fn receive(&self) -> (Vec<u8>, IpAddr) {
         tokio::select! {
             datagram = receive(self.v4.as_ref().ok()) => datagram,
             datagram = receive(self.v6.as_ref().ok()) => datagram,
@@ -147,13 +153,13 @@ impl Sockets {
     }
 }
 
-/// Waits for a datagram. A socket that is missing or broken gives none.
-async fn receive(socket: Option<&UdpSocket>) -> Vec<u8> {
+/// Waits for a datagram, and returns it with its source. A socket that is missing or broken gives none.
+async fn receive(socket: Option<&UdpSocket>) -> (Vec<u8>, IpAddr) {
     let mut buffer = [0; MAX_DATAGRAM];
     if let Some(socket) = socket
-        && let Ok(length) = socket.recv(&mut buffer).await
+        && let Ok((length, source)) = socket.recv_from(&mut buffer).await
     {
-        return buffer[..length].to_vec();
+        return (buffer[..length].to_vec(), source.ip());
     }
     pending().await
 }

@@ -46,8 +46,12 @@ impl Situation<'_> {
         }
         // The members that confirm a failure may need a moment longer than the grace period.
         let is_early = self.facts.offline_for < Some(self.world.fence_after + super::PROBE_TOLERANCE);
-        let blocker =
-            self.verdict.bar_refusals().find_map(|reason| Some((reason, persistent_reason_text(reason)?)));
+        let blocker = self.verdict.bar_refusals().find_map(|reason| match reason {
+            ReasonCode::PoweredOffRecently => {
+                Some((reason, "its previous boot was fenced a few minutes ago"))
+            }
+            _ => Some((reason, persistent_reason_text(reason)?)),
+        });
         Some(match blocker {
             Some((reason, cause)) if !left.is_zero() || (is_early && is_armed) => {
                 let sentence = format!("{silent}, and it cannot be cut off: {cause}");

@@ -23,6 +23,7 @@ struct MemberCase {
     heartbeat: Option<Duration>,
     retries: Retries,
     power_off: Option<RecordStatus>,
+    is_untouched: bool,
     failed: Option<ReasonCode>,
     /// Overrides the result of the first guard.
     refusal: Option<ReasonCode>,
@@ -70,6 +71,7 @@ impl MemberCase {
             age: Duration::ZERO,
             heartbeat: None,
             power_off: None,
+            is_untouched: false,
             failed: None,
             retries: Retries::None,
             refusal: None,
@@ -136,7 +138,7 @@ impl MemberCase {
             age: self.age,
             heartbeat: self.heartbeat,
             power_off: self.power_off,
-            is_untouched: false,
+            is_untouched: self.is_untouched,
             last_failure: self.failed,
             absence: Absence::default(),
             blocked_for: None,
@@ -553,4 +555,32 @@ fn the_grace_period_is_said_to_have_begun_again_only_while_it_lasts() {
         case.facts().offline_for = Some(secs(offline_for));
         assert_eq!(case.condition().sentence.contains("has begun again"), has_begun_again, "{offline_for}");
     }
+}
+
+#[test]
+fn no_countdown_through_an_unreachable_bmc() {
+    // The grace period ends between two passes.
+    for age in [2, 25] {
+        let mut case = MemberCase::new("Offline");
+        (case.facts().offline_for, case.age, case.is_untouched) = (Some(secs(10)), secs(age), true);
+        let reason = Some(ReasonCode::BmcUnreachable.as_str().into());
+        case.check = Some(CheckStatus { age_ms: 0, reason, detail: String::new() });
+        let condition = case.condition();
+        assert!(
+            condition.sentence.ends_with("cannot be switched off: its BMC cannot be reached"),
+            "{condition:?}"
+        );
+        assert!(!condition.will_be_switched_off);
+    }
+}
+
+#[test]
+fn locked_member_may_be_booting_only_within_its_boot_time() {
+    let mut case = MemberCase::new("Offline");
+    case.lock = Some(PowerLock { set_by: "ada".to_owned(), reason: None, since: NOW });
+    case.facts().power_locked = true;
+    assert!(!case.condition().may_be_booting);
+    case.facts().boot_left = Some(secs(1_020));
+    case.row.boot = Boot::Since(secs(180));
+    assert!(case.condition().may_be_booting);
 }

@@ -4,13 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::is_minority;
-use apelora_fencing::network_lease::{CutOffPlan, LATE_PORT_TIME, NetworkLeaseInput, Unarmed};
+use apelora_fencing::network_lease::{
+    CutOffPlan, LATE_PORT_TIME, NetworkLeaseInput, Unarmed, unanswered_addresses,
+};
 use apelora_fencing::stored_rows::MemberRow;
 use apelora_fencing::{BootTime, MemberName, Ticket, Way};
-use apelora_lease::{QUOTE_VALID, Round, SILENCE};
+use apelora_lease::{QUOTE_VALID, Round, SILENCE, Valve};
 
+use crate::PossibleOutage;
 use crate::event::Effect;
 use crate::event_context::EventContext;
+use crate::member_tracker::MemberTracker;
 use crate::supervisor::Supervisor;
 
 /// The time between two rounds. An order must quote a report that is younger than [`QUOTE_VALID`].
@@ -54,6 +58,15 @@ impl Agents {
         self.input.as_ref()?;
         Some(self.awaited.map_or(self.next_at, |(_, began)| began + QUOTE_VALID))
     }
+}
+
+/// The members that the cluster lists at an address which their seat in the roster does not have.
+fn replaced_members(tracker: &MemberTracker, round: &Round) -> Vec<String> {
+    let is_replaced = |member: &&str| {
+        let listed = tracker.members.get(&MemberName::from(*member)).and_then(|tracked| tracked.address);
+        listed.is_some_and(|listed| round.addresses(member).iter().all(|it| it.to_canonical() != listed))
+    };
+    round.members().map(|(member, _)| member).filter(is_replaced).map(str::to_owned).collect()
 }
 
 impl Supervisor {
@@ -103,10 +116,13 @@ impl Supervisor {
         &mut self,
         now: BootTime,
         ticket: Ticket,
-        round: Option<Round>,
+        mut round: Option<Round>,
         effects: &mut Vec<Effect>,
     ) {
         let Some((_, began)) = self.agents.awaited.take_if(|(awaited, _)| *awaited == ticket) else { return };
+        if let Some(round) = &mut round {
+            replaced_members(&self.tracker, round).iter().for_each(|member| round.unseat(member));
+        }
         if let Some(power_off) = &mut self.power_off {
             let mut members = self.latest.iter().flat_map(|latest| &latest.world.members);
             let facts = members.find(|facts| facts.name == power_off.member).and_then(|it| it.network_lease);
@@ -119,13 +135,19 @@ impl Supervisor {
         if let Some(round) = &round {
             // The agents have also seen the time in which no worker led, or the cluster did not answer.
             for (member, tracked) in &mut self.tracker.members {
-                tracked.late_until.take_if(|_| round.has_failed_alone(member.as_str(), LATE_PORT_TIME));
+                tracked.outage.take_if(|_| round.has_failed_alone(member.as_str(), LATE_PORT_TIME));
             }
             self.note_signs_of_round(began, round);
             self.remember_silent_agents(began, round);
         }
         self.agents.latest = Some((began, round.map(Arc::new)));
         self.follow_proofs(now);
+    }
+
+    /// Applies the addresses of a new member list to the latest round.
+    pub(super) fn unseat_replaced_members(&mut self) {
+        let Some((_, Some(round))) = &mut self.agents.latest else { return };
+        replaced_members(&self.tracker, round).iter().for_each(|member| Arc::make_mut(round).unseat(member));
     }
 
     /// After an outage of most agents, gives each member [`LATE_PORT_TIME`], unless it was silent before.
@@ -140,7 +162,8 @@ impl Supervisor {
             let members = self.tracker.members.values_mut();
             let affected =
                 members.filter(|it| it.agent_silent_since.is_none_or(|at| since.since(at) < SILENCE));
-            affected.for_each(|it| it.late_until = Some(began + LATE_PORT_TIME));
+            let outage = PossibleOutage { began_by: began.earlier(SILENCE), ended_at: began };
+            affected.for_each(|it| it.outage = Some(outage));
         }
     }
 
@@ -149,6 +172,21 @@ impl Supervisor {
         let is_locked =
             |peer: &str| self.member(&MemberName::from(peer)).row().is_some_and(|row| row.power_locked);
         self.agents.round(now).is_some_and(|(_, round)| round.depends_on(member.as_str(), is_locked))
+    }
+
+    /// Whether the member's agent is released, and answers only on a second network, unlike another member's.
+    ///
+    /// A replaced machine looks like that if its successor has taken its cluster address, so it must not arm again.
+    /// A worker without a route to the cluster's network cannot tell.
+    fn may_be_predecessor(&self, round: &Round, member: &MemberName) -> bool {
+        let mut cluster_addresses = self.tracker.members.values().filter_map(|tracked| tracked.address);
+        if !cluster_addresses.any(|address| round.answered.contains(&address)) {
+            return false;
+        }
+        let listed = self.tracker.members.get(member).and_then(|tracked| tracked.address);
+        let unanswered = unanswered_addresses(round, member.as_str());
+        round.report(member.as_str()).is_some_and(|report| report.valve == Valve::Released)
+            && unanswered.iter().any(|address| Some(address.to_canonical()) == listed)
     }
 
     /// Whether `member` should be armed, or why not; `None` if this leader does not know well enough to change that.
@@ -162,10 +200,14 @@ impl Supervisor {
             _ if self.is_dry_run() => Err(Unarmed::DryRun),
             _ if is_locked => Err(Unarmed::PowerLocked),
             // A barred agent reboots only while it is wished armed.
-            _ if round.is_some_and(|round| round.reboot(member.as_str()).is_some()) => Ok(()),
+            _ if round.and_then(|round| round.report(member.as_str())?.own.reboot).is_some() => Ok(()),
+            _ if is_current && self.member(member).status().is_none() => Err(Unarmed::NotInRoster),
             // Its restarts rely on the lease, and take away its instances one by one.
             _ if !is_current || row.is_none_or(MemberRow::is_proven_off) => return None,
             _ if self.needs_locked_peers(now, member) => Err(Unarmed::PeersLocked),
+            _ if round.is_some_and(|round| self.may_be_predecessor(round, member)) => {
+                Err(Unarmed::AgentSilent)
+            }
             _ if !input.is_known_to_all => Err(Unarmed::OlderProgram),
             None => return None,
             Some(CutOffPlan::Restarts) => Ok(()),

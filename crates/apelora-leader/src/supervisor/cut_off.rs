@@ -52,7 +52,6 @@ impl Supervisor {
             // A new boot arms before its Incus is Online, so it gets a grace period of its own.
             let grace_left =
                 boot_age.map(|age| (self.limits.fence_after + AGE_TOLERANCE).saturating_sub(age));
-            let port_left = tracked.and_then(|it| it.late_until).map(|at| at.since(now));
             facts.network_lease = Some(BarFacts {
                 is_known_to_all: input.is_known_to_all,
                 armed_boot: if let Standing::Armed(boot) = standing { Some(boot) } else { None },
@@ -64,7 +63,7 @@ impl Supervisor {
                 is_unasked: self.agents.round(now).is_none(),
                 is_paused: tracked.and_then(|it| it.bar_paused_until).is_some_and(|until| now < until),
                 is_bmc_silent: facts.mapped && self.is_bmc_silent(name),
-                late_left: port_left.max(grace_left).filter(|left| !left.is_zero()),
+                late_left: facts.port_left.max(grace_left).filter(|left| !left.is_zero()),
                 boot_left: awaited_since.map(|since| self.limits.boot_time.saturating_sub(now.since(since))),
             });
         }

@@ -105,6 +105,7 @@ impl Supervisor {
             own_host: false,
             life: None,
             stranded: false,
+            port_left: None,
             network_lease: facts.network_lease.map(|bar| BarFacts { late_left: None, ..bar }),
             ..facts.clone()
         };

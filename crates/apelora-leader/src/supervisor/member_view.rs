@@ -176,7 +176,7 @@ impl<'a> MemberView<'a> {
             // A barred valve never opens, and the incident has the bar.
             Valve::Barred => return None,
             _ => ValveSample::Open {
-                closure: round.closure(name),
+                closure: round.report(name).and_then(|report| report.own.closure),
                 clock: report.quote.at.saturating_add(now.since(began)),
             },
         })

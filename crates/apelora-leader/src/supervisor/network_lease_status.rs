@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_fencing::network_lease::{NetworkLeaseStatus, Unarmed};
+use apelora_fencing::network_lease::{NetworkLeaseStatus, Unarmed, unanswered_addresses};
 use apelora_fencing::time::format_downtime;
 use apelora_fencing::{BootTime, MemberName, OpenEnum};
 use apelora_lease::roster::peers_for_proof;
@@ -37,7 +37,7 @@ impl Supervisor {
         let report = round.and_then(|round| round.report(name));
         let unarmed = round.map_or(Some(Unarmed::NotAsked), |round| self.why_unarmed(now, round, member));
         let hindrance = report.and_then(|report| report.hindrance.as_deref());
-        let reboot = round.and_then(|round| round.reboot(name));
+        let reboot = report.and_then(|report| report.own.reboot);
         let clause = match (unarmed, hindrance, reboot) {
             (None, ..) => "it is armed".to_owned(),
             (.., Some(reboot)) => {
@@ -61,6 +61,8 @@ impl Supervisor {
         let has_no_valve = report.is_some_and(Report::stays_released);
         let unheard = round.into_iter().flat_map(|round| round.unheard_by(name)).map(MemberName::from);
         let last_valve = self.tracker.members.get(member).and_then(|tracked| tracked.last_valve);
+        let addresses = round.map_or(&[][..], |round| round.addresses(name));
+        let unanswered = round.map(|round| unanswered_addresses(round, name)).unwrap_or_default();
         Some(NetworkLeaseStatus {
             valve: report.map(|report| OpenEnum::Known(report.valve)),
             last_valve: last_valve.filter(|_| report.is_none()).map(OpenEnum::Known),
@@ -76,7 +78,10 @@ impl Supervisor {
             },
             is_reboot_postponed: reboot == Some(Reboot::Postponed),
             needs_locked_peers: self.needs_locked_peers(now, member),
-            has_one_network: round.is_some_and(Round::has_one_network),
+            has_one_network: !addresses.is_empty() && addresses.len() - unanswered.len() <= 1,
+            unanswered_addresses: unanswered,
+            former_members: round.map(|round| self.former_members(round)).unwrap_or_default(),
+            is_rolled_back: round.is_some_and(|round| round.is_rolled_back(name)),
         })
     }
 
@@ -85,7 +90,7 @@ impl Supervisor {
         let name = member.as_str();
         let report = match round.report(name) {
             _ if !round.has(name) => return Some(Unarmed::NotInRoster),
-            Some(report) if report.valve == Valve::NotEnrolled => return Some(Unarmed::NotInRoster),
+            _ if has_lost_state(round, name) => return Some(Unarmed::NotInRoster),
             _ if round.standing(name).is_barred() => {
                 let sends = self.is_valve_missing(member)
                     || (self.member(member).is_up()
@@ -105,21 +110,29 @@ impl Supervisor {
         Some(match (report.valve, self.wish(now, member)) {
             (Valve::Barred, _) => Unarmed::Barred,
             (Valve::Closed | Valve::HoldsIncus, _) => Unarmed::Closed,
-            _ if round.phase() != Phase::On || report.phase != Phase::On => Unarmed::RosterChanging,
+            _ if round.phase != Phase::On || report.phase != Phase::On => Unarmed::RosterChanging,
             (_, Some(Err(unarmed))) => unarmed,
             _ if report.hindrance.is_some() => Unarmed::Hindered,
             (Valve::Open, _) if round.is_protected(name) => return None,
             _ if heard.count() >= peers_for_proof(members) => Unarmed::Arming,
-            _ if round.members().any(|(peer, report)| self.has_left_roster(peer, report)) => {
+            _ if round.members().any(|(peer, _)| has_lost_state(round, peer) || self.has_left(peer)) => {
                 Unarmed::RosterOutdated
             }
             _ => Unarmed::TooFewPeers,
         })
     }
 
-    /// Whether a member of the roster will never answer its peers again: it was removed, or has lost its state.
-    fn has_left_roster(&self, name: &str, report: Option<&Report>) -> bool {
-        report.is_some_and(|report| report.valve == Valve::NotEnrolled)
-            || self.view().is_some_and(|view| view.listed(&MemberName::from(name)).is_none())
+    /// The seats of the roster whose servers have left the cluster, or have another address.
+    fn former_members(&self, round: &Round) -> Vec<String> {
+        round.members().map(|(name, _)| name).filter(|name| self.has_left(name)).map(str::to_owned).collect()
     }
+
+    fn has_left(&self, name: &str) -> bool {
+        self.view().is_some_and(|view| view.listed(&MemberName::from(name)).is_none())
+    }
+}
+
+/// Whether the member's state is lost or rolled back, so that only a new roster takes it back.
+fn has_lost_state(round: &Round, name: &str) -> bool {
+    round.report(name).is_some_and(|report| report.valve == Valve::NotEnrolled) || round.is_rolled_back(name)
 }

@@ -8,6 +8,11 @@ use crate::{ASK_INTERVAL, BARRED_REBOOT, LEASE, Phase, SILENCE, STEADY_TIME, Tim
 impl Agent {
     pub(super) fn on_answer(&mut self, now: Time, seat: usize, answer: Answer, host: &mut impl Host) {
         let Answer { ask, grant, is_witness } = answer;
+        // A turn is stored before its first request, so only a state that was rolled back can be behind one.
+        if (ask.turn, ask.stamp) > (self.stored.turn, now) {
+            self.stored.is_enrolled = false;
+            return self.withdraw_as_witness(host);
+        }
         if ask.boot != self.stored.boot || ask.stamp > now {
             return;
         }
@@ -75,7 +80,7 @@ impl Agent {
             return;
         }
         let must_close = match self.valve {
-            Some(deadline) => self.barred_at.is_some() && deadline > now,
+            Some(deadline) => (self.barred_at.is_some() || !self.stored.is_enrolled) && deadline > now,
             None => self.may_incus_run && (self.barred_at.is_some() || !self.is_opened_by_hand),
         };
         if must_close {

@@ -5,31 +5,24 @@ use crate::message::{Answer, Ask, Grant, MAX_AGE, MAX_BOOT, Record};
 use crate::{Phase, SILENCE, Time};
 
 impl Agent {
-    pub(super) fn on_ask(
-        &mut self,
-        now: Time,
-        seat: usize,
-        ask: Ask,
-        host: &mut impl Host,
-    ) -> Option<Answer> {
+    pub(super) fn on_ask(&mut self, now: Time, seat: usize, ask: Ask, host: &mut impl Host) -> Answer {
         // A member may lose its state during the trial and count its turns anew, so nothing is remembered.
         if self.stored.roster.phase == Phase::Trial {
-            return Some(Answer { ask, grant: Grant::Nothing, is_witness: false });
+            return Answer { ask, grant: Grant::Nothing, is_witness: false };
         }
-        // A request comes over each network, and the way back may work on only one of them.
-        if let Some(reply) = self.peers[seat].reply.filter(|reply| ask <= reply.ask) {
-            return (ask == reply.ask).then_some(reply);
-        }
-        if ask.turn < self.stored.peers[seat].turn || ask.boot > MAX_BOOT {
-            return None;
+        // A request comes over each network, and the way back may work on only one of them. An outdated one gets the
+        // newest answer too, from which a member learns that its state was rolled back.
+        let (Granted { boot, turn, .. }, reply) = (self.stored.peers[seat], self.peers[seat].reply);
+        if ask.turn < turn || ask.boot > MAX_BOOT || reply.is_some_and(|reply| ask <= reply.ask) {
+            let ask = Ask { boot, turn, stamp: Time::ZERO, ..ask };
+            return reply.unwrap_or(Answer { ask, grant: Grant::Nothing, is_witness: false });
         }
         let grant = self.grant(now, seat, ask, host);
         let is_witness = self.stored.roster.phase == Phase::On
             && self.stopping_since.is_none()
             && !self.is_disk_broken
             && (ask.is_endless || grant != Grant::Endless);
-        self.peers[seat].reply = Some(Answer { ask, grant, is_witness });
-        self.peers[seat].reply
+        *self.peers[seat].reply.insert(Answer { ask, grant, is_witness })
     }
 
     fn grant(&mut self, now: Time, seat: usize, ask: Ask, host: &mut impl Host) -> Grant {
@@ -60,11 +53,15 @@ impl Agent {
     /// confirms no bar of a peer until that has asked in a later turn.
     pub fn on_opening(&mut self, opening: u32, host: &mut impl Host) {
         if self.stored.opening != Some(opening) {
-            // This holds even if it cannot be stored, because it only prevents proofs.
             self.stored.opening = Some(opening);
-            self.stored.peers.iter_mut().for_each(|granted| granted.is_timed = false);
-            self.store(self.stored.clone(), host);
+            self.withdraw_as_witness(host);
         }
+    }
+
+    /// Makes all promises endless. That holds even if it cannot be stored, because it only prevents proofs.
+    pub(super) fn withdraw_as_witness(&mut self, host: &mut impl Host) {
+        self.stored.peers.iter_mut().for_each(|granted| granted.is_timed = false);
+        self.store(self.stored.clone(), host);
     }
 
     /// Stores a bar, unless it could not count towards a proof.

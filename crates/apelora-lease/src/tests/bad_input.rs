@@ -8,7 +8,7 @@ use sha2::Sha256;
 
 use super::cluster::Cluster;
 use super::{name, roster, secs};
-use crate::message::{Answer, Ask, Grant, Order, Quote, Record};
+use crate::message::{Answer, Ask, Grant, Order, OwnRecord, Quote, Record};
 use crate::wire::{LEADER, MAX_DATAGRAM, Wire};
 use crate::{Message, Phase, QUOTE_VALID, Report, Roster, Round, Seat, Time, Valve};
 
@@ -59,6 +59,15 @@ fn report() -> impl Strategy<Value = Report> {
         is_wished_armed: true,
         hindrance,
         peers,
+        own: OwnRecord::default(),
+    })
+}
+
+/// A report of the seat 1, which sends all messages here.
+fn own_report() -> impl Strategy<Value = Report> {
+    report().prop_map(|mut report| {
+        report.peers[1] = Record::default();
+        report
     })
 }
 
@@ -75,7 +84,7 @@ fn message() -> impl Strategy<Value = Message> {
             is_witness
         })),
         (number(), proptest::option::of(order)).prop_map(|(nonce, order)| Message::Check(nonce, order)),
-        report().prop_map(|report| Message::Report(7, report)),
+        own_report().prop_map(|report| Message::Report(7, report)),
         number().prop_map(Message::Ping),
         number().prop_map(Message::Pong),
     ]
@@ -140,7 +149,13 @@ proptest! {
         }
         let whole = [&[1, 1, 0], &body[..]].concat();
         prop_assert_eq!(wire.open(&sign(&whole[..at.index(whole.len())])), None);
-        prop_assert_eq!(wire.open(&sign(&[&whole[..], &[0]].concat())), None);
+    }
+
+    #[test]
+    fn signed_trailing_fields_are_ignored(message in message(), fields in vec(any::<u8>(), 1..20)) {
+        let datagram = Wire::new(&three(), 1).seal(0, &message);
+        let longer = sign(&[&datagram[..datagram.len() - 32], &fields].concat());
+        prop_assert_eq!(Wire::new(&three(), 0).open(&longer), Some((1, message)));
     }
 
     /// Mutations of real messages get further into the parser than random bytes.
@@ -155,7 +170,11 @@ proptest! {
             body.splice(at..body.len().min(at + 1), bytes);
         }
         let wire = Wire::new(&three(), 0);
-        if let Some((from, message)) = wire.open(&sign(&[&[1, 1, 0], &body[..]].concat())) {
+        if let Some((from, mut message)) = wire.open(&sign(&[&[1, 1, 0], &body[..]].concat())) {
+            // Its rounding is outwards, so it grows each time that it is encoded.
+            if let Message::Report(_, report) = &mut message {
+                report.own = OwnRecord { closure: None, connected_for: None, ..report.own };
+            }
             prop_assert_eq!(wire.open(&Wire::new(&three(), 1).seal(0, &message)), Some((from, message)));
         }
     }
@@ -190,7 +209,7 @@ proptest! {
         for member in ["m0", "nobody"] {
             let orders = round.orders(|_| None, &[(member, round.newest_boot(member))]);
             let is_provable = round.is_protected(member) || round.standing(member) == crate::Standing::CutOff;
-            prop_assert!((member == "m0" && whole >= 2) || (orders.is_empty() && !is_provable));
+            prop_assert!((member == "m0" && whole >= 2) || ((0..3).all(|seat| orders.for_seat(&three(), seat).is_none()) && !is_provable));
             prop_assert!(member == "m0" || (round.boot_known_for(member), round.last_renewal(member)) == (None, None));
             prop_assert!(round.unheard_by(member).all(|peer| peer != member));
         }
@@ -215,7 +234,7 @@ fn late_requests_and_answers_change_nothing() {
     for late in [ask(1, 1, secs(999)), ask(1, 2, secs(1))] {
         assert!(!changes(&mut cluster, 1, &Message::Ask(late)), "{late:?}");
     }
-    for late in [ask(1, 1, now), ask(1, 2, secs(1)), ask(0, 2, now), ask(1, 2, now + secs(1))] {
+    for late in [ask(1, 1, now), ask(1, 2, secs(1)), ask(0, 2, now), ask(1, 1, now + secs(1))] {
         let answer = Answer { ask: late, grant: Grant::Endless, is_witness: false };
         assert!(!changes(&mut cluster, 1, &Message::Answer(answer)), "{late:?}");
     }

@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use crate::change::{Facts, OPEN_VSWITCH_IS_NEW, Step, TRIAL_TIME, Wanted, next};
-use crate::message::{Quote, Record};
+use crate::message::{OwnRecord, Quote, Record};
 use crate::roster::Member;
 use crate::{Phase, Report, Roster, Round, Valve};
 
@@ -13,9 +13,15 @@ fn facts_with(phase: Phase, edit: impl Fn(u8, Report) -> Option<Report>) -> Fact
         Record { boot: 1, is_timed: false, bar: 0, promised_ms: 0, boot_known_secs: None, answers: true };
     let mut round = Round::new(&roster);
     for (seat, _) in roster.seats() {
-        let (quote, peers) = (Quote::default(), vec![record; 3]);
-        let report =
-            Report { quote, phase, valve: Valve::Released, is_wished_armed: true, hindrance: None, peers };
+        let report = Report {
+            quote: Quote { boot: 1, ..Quote::default() },
+            phase,
+            valve: Valve::Released,
+            is_wished_armed: true,
+            hindrance: None,
+            peers: vec![record; 3],
+            own: OwnRecord::default(),
+        };
         edit(seat, report).into_iter().for_each(|report| round.add(seat, report));
     }
     let installed = names(&["s1", "s2", "s3"]);
@@ -183,4 +189,26 @@ fn a_failed_trial_with_a_second_network_names_the_option() {
     let mut facts = with_s3(Phase::Trial, |_| None);
     facts.present.as_mut().unwrap().0.members[0].addresses.push([10, 0, 1, 3].into());
     assert_fails(Wanted::Same, &facts, "--member-address");
+}
+
+#[test]
+fn enable_makes_a_new_roster_for_a_member_that_its_peers_do_not_release() {
+    let older_boot = with_s3(Phase::On, |report| Some(Report { quote: Quote::default(), ..report }));
+    for facts in
+        [with_valve(Phase::On, Valve::HoldsIncus), with_valve(Phase::On, Valve::OpenedByHand), older_boot]
+    {
+        assert_eq!(next(Wanted::Same, &facts), Step::Enter(Phase::Releasing), "{facts:?}");
+    }
+}
+
+#[test]
+fn enable_refuses_while_a_member_is_barred_although_its_witness_was_rolled_back() {
+    let facts = facts_with(Phase::On, |seat, report| {
+        Some(Report {
+            valve: [Valve::NotEnrolled, Valve::Released, Valve::Barred][usize::from(seat)],
+            ..report
+        })
+    });
+    let step = next(Wanted::Same, &facts);
+    assert!(matches!(&step, Step::Refuse(causes) if causes[0].starts_with("s3 is barred")), "{step:?}");
 }

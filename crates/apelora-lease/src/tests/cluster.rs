@@ -30,6 +30,8 @@ pub struct Member {
     pub server: Server,
     pub agent: Option<Agent>,
     pub file: Roster,
+    /// Whether that file is deleted.
+    pub is_removed: bool,
     /// The seat that the host finds for itself.
     pub seat: Option<Seat>,
     /// Whether its agent ends when it is done, and is not started again.
@@ -104,6 +106,7 @@ impl Cluster {
                 server: Server { may_incus_run: true, ..Server::default() },
                 agent: None,
                 file: roster(members, 1, Phase::Trial),
+                is_removed: false,
                 seat: Some(seat as Seat),
                 is_stopped: false,
                 is_frozen: false,
@@ -299,6 +302,7 @@ impl Cluster {
         let Some(now) = member.clock(self.now).filter(|_| !member.is_frozen) else { return };
         match &mut member.agent {
             Some(agent) if member.is_stopped && agent.is_done(now) => member.agent = None,
+            Some(agent) if member.is_removed => agent.on_missing_roster(&mut member.server),
             Some(agent) if agent.stored().roster == member.file && agent.stored().seat == member.seat => {}
             Some(agent) => agent.on_roster(now, &member.file, member.seat, &mut member.server),
             None if member.is_stopped => {}
@@ -362,8 +366,6 @@ impl Cluster {
         }
         let wish = |name: &str| Some(self.members[names.iter().position(|it| it == name)?].is_wished_armed);
         let orders = round.orders(wish, &bars);
-        if !orders.is_empty() {
-            self.round(leader, &orders);
-        }
+        self.round(leader, &orders);
     }
 }

@@ -4,10 +4,10 @@ use super::cluster::Cluster;
 use super::server::Server;
 use super::{roster, secs};
 use crate::agent::Stored;
-use crate::message::{Answer, Ask, Grant, MAX_BOOT, Order, Quote, Record};
+use crate::message::{Answer, Ask, Grant, MAX_BOOT, Order, OwnRecord, Quote, Record};
 use crate::roster::{MAX_MEMBERS, RosterError};
 use crate::wire::{LEADER, MAX_DATAGRAM, Wire};
-use crate::{Message, Phase, Report, Roster, Seat, Time, Valve};
+use crate::{BARRED_REBOOT, Closure, Message, Phase, Reboot, Report, Roster, Seat, Time, Valve};
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -36,6 +36,7 @@ fn messages_keep_their_format() {
         is_wished_armed: true,
         hindrance,
         peers: vec![record],
+        own: OwnRecord::default(),
     };
     let messages = [
         (
@@ -60,6 +61,43 @@ fn messages_keep_their_format() {
         [Valve::Barred, Valve::HoldsIncus, Valve::OpenedByHand, Valve::NotEnrolled],
     );
     assert_eq!(hex(&postcard::to_allocvec(&variants).unwrap()), "00010203000102030001020304050607");
+}
+
+/// Seals a report of the seat 1. Returns its record as a leader of 0.3.0 reads it, and what is decoded from that.
+fn sent_as(valve: Valve, own: OwnRecord) -> (Record, OwnRecord) {
+    let (roster, report) = (roster(3, 1, Phase::On), Report { valve, own, ..Cluster::armed(3, 0).report(1) });
+    let datagram = Wire::new(&roster, 1).seal(LEADER, &Message::Report(9, report));
+    let raw = postcard::take_from_bytes(&datagram[3..datagram.len() - 32]).unwrap();
+    let (Message::Report(_, raw), []) = raw else { panic!("a leader of 0.3.0 would drop {raw:?}") };
+    let Some((1, Message::Report(_, decoded))) = Wire::new(&roster, LEADER).open(&datagram) else { panic!() };
+    assert_eq!(decoded.peers[1], Record::default());
+    (raw.peers[1], decoded.own)
+}
+
+#[test]
+fn own_record_keeps_its_format() {
+    let (own, record) =
+        (OwnRecord { age_ms: 7, ..OwnRecord::default() }, Record { promised_ms: 7, ..Record::default() });
+    let closure = |until| Some(Closure { number: 2, from: secs(3), until: secs(until) });
+    let connected = OwnRecord { connected_for: Some(secs(8)), closure: closure(4), ..own };
+    assert_eq!(
+        sent_as(Valve::Open, connected),
+        (
+            Record { boot: 0x0800_0000_6000_0005, boot_known_secs: Some(8), ..record },
+            OwnRecord { closure: closure(5), ..connected }
+        )
+    );
+    for (reboot, boot_known_secs) in [(Reboot::Within(secs(9)), Some(9)), (Reboot::Postponed, None)] {
+        let barred = OwnRecord { reboot: Some(reboot), ..own };
+        assert_eq!(sent_as(Valve::Barred, barred), (Record { bar: 1, boot_known_secs, ..record }, barred));
+    }
+    assert_eq!(sent_as(Valve::Open, own), (record, own));
+}
+
+#[test]
+fn an_older_agent_is_taken_to_reboot_in_spite_of_a_lock() {
+    let (_, own) = sent_as(Valve::Barred, OwnRecord::default());
+    assert_eq!(own.reboot, Some(Reboot::Within(BARRED_REBOOT)));
 }
 
 const ROSTER: &str = r#"{
@@ -123,7 +161,8 @@ fn the_largest_report_fits_into_a_datagram() {
                 .iter()
                 .all(|it| (it.boot, it.bar) == (MAX_BOOT, MAX_BOOT) && it.boot_known_secs.is_some())
         );
-        (report.quote.boot, report.peers[0].boot) = (u64::MAX, u64::MAX);
+        report.quote.boot = u64::MAX;
+        report.own.closure = Some(Closure { number: 63, from: now, until: now });
         assert!(Wire::new(&full, 0).seal(LEADER, &Message::Report(u64::MAX, report)).len() <= MAX_DATAGRAM);
     }
 }

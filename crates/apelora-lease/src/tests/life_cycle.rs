@@ -3,9 +3,9 @@
 use super::cluster::{Cluster, Stage};
 use super::server::Trouble;
 use super::{roster, secs};
-use crate::message::{Ask, Grant, Order};
+use crate::message::{Answer, Ask, Grant, Order};
 use crate::wire::LEADER;
-use crate::{BARRED_REBOOT, Message, Orders, Phase, Reboot, Report, Round, Standing, Valve};
+use crate::{Message, Orders, Phase, Reboot, Standing, Valve};
 
 fn released() -> Cluster {
     let mut cluster = Cluster::armed(3, 0);
@@ -166,7 +166,7 @@ fn a_member_releases_with_the_first_answer_of_a_peer_that_stops() {
     let mut cluster = Cluster::armed(3, 0);
     let valve = cluster.with_agent(0, |agent, now, host| {
         let ask = Ask { boot: 1, turn: 2, stamp: now + secs(1), is_endless: false };
-        let answer = crate::message::Answer { ask, grant: Grant::Timed, is_witness: false };
+        let answer = Answer { ask, grant: Grant::Timed, is_witness: false };
         agent.on_message(ask.stamp, 1, &Message::Answer(answer), host);
         agent.valve(ask.stamp)
     });
@@ -421,7 +421,7 @@ fn a_member_whose_link_comes_back_stays_armed() {
 #[test]
 fn a_barred_member_reboots_only_while_a_leader_wishes_it_armed() {
     let mut cluster = Cluster::armed(3, 0);
-    let reboot = |cluster: &mut Cluster| cluster.round(1, &Orders::default()).reboot("m0");
+    let reboot = |cluster: &mut Cluster| cluster.report(0).own.reboot;
     (1..3).for_each(|peer| bar(&mut cluster, peer, 1));
     cluster.run(62);
     assert!(
@@ -435,15 +435,6 @@ fn a_barred_member_reboots_only_while_a_leader_wishes_it_armed() {
     cluster.members[0].is_wished_armed = true;
     cluster.run(7);
     assert_eq!(cluster.harm(), (1, 0));
-}
-
-#[test]
-fn an_older_agent_is_taken_to_reboot_in_spite_of_a_lock() {
-    let mut report = Report { valve: Valve::Barred, ..released().report(0) };
-    report.peers[0].promised_ms = 1_000;
-    let mut round = Round::new(&roster(3, 1, Phase::On));
-    round.add(0, report);
-    assert_eq!(round.reboot("m0"), Some(Reboot::Within(BARRED_REBOOT)));
 }
 
 #[test]
@@ -475,4 +466,106 @@ fn the_silence_of_a_released_members_agent_shows_nothing() {
     cluster.cut(|a, b| a == 0 || b == 0);
     cluster.run(100);
     assert!(!cluster.round(1, &Orders::default()).has_failed_alone("m0", secs(60)));
+}
+
+#[test]
+fn member_without_a_roster_file_releases_and_is_no_witness_until_the_file_is_back() {
+    let mut cluster = Cluster::armed(3, 0);
+    cluster.members[2].is_removed = true;
+    cluster.run(10);
+    assert_eq!(cluster.valves(), [Valve::Released; 3]);
+    cluster.members[2].is_removed = false;
+    cluster.run(80);
+    cluster.assert_protected();
+    assert_eq!(cluster.harm(), (0, 0));
+}
+
+#[test]
+fn remaining_members_do_not_depend_on_removed_ones() {
+    let mut cluster = Cluster::armed(9, 0);
+    cluster.members[4..].iter_mut().for_each(|member| member.is_removed = true);
+    cluster.run(10);
+    (4..9).for_each(|seat| cluster.power_off(seat, 9_999));
+    cluster.run(120);
+    assert_eq!(cluster.harm(), (0, 0));
+}
+
+#[test]
+fn barred_member_stays_isolated_without_a_roster_file() {
+    let mut cluster = Cluster::armed(3, 0);
+    cluster.cut(|a, b| a == 0 || b == 0);
+    cluster.run(90);
+    cluster.members[0].is_removed = true;
+    cluster.run(10);
+    cluster.heal();
+    cluster.run(100);
+    assert_eq!((cluster.members[0].stage, cluster.report(0).valve), (Stage::Started, Valve::Barred));
+}
+
+/// Takes a snapshot of the first member, reboots it, and rolls the snapshot back.
+fn roll_back(cluster: &mut Cluster, restarts_peers: bool) {
+    let snapshot = cluster.members[0].server.disk.clone();
+    cluster.power_off(0, 5);
+    cluster.run(120);
+    cluster.power_off(0, 5);
+    cluster.members[0].server.disk = snapshot;
+    cluster.members.iter_mut().filter(|_| restarts_peers).for_each(|member| member.agent = None);
+    cluster.run(15);
+}
+
+#[test]
+fn rolled_back_member_is_reported_and_repaired_by_a_new_roster() {
+    for (is_armed, restarts_peers) in [(true, false), (true, true), (false, false)] {
+        let mut cluster = if is_armed { Cluster::armed(3, 0) } else { released() };
+        roll_back(&mut cluster, restarts_peers);
+        let report = cluster.report(0);
+        assert_eq!(report.valve, Valve::NotEnrolled, "{is_armed} {restarts_peers}");
+        assert!(report.peers.iter().all(|record| !record.is_timed), "its old promises must prove nothing");
+        assert_eq!(cluster.members[0].server.may_incus_run, !is_armed);
+        let round = cluster.round(1, &Orders::default());
+        assert_eq!(["m0", "m1"].map(|member| round.is_rolled_back(member)), [true, false]);
+        cluster.members.iter_mut().for_each(|member| member.is_wished_armed = true);
+        change_roster(&mut cluster);
+        assert_eq!(cluster.harm(), (0, 0));
+    }
+}
+
+#[test]
+fn leader_sees_a_rollback_that_the_agent_has_not_noticed() {
+    let mut cluster = Cluster::armed(3, 0);
+    let snapshot = cluster.members[0].server.disk.clone();
+    cluster.power_off(0, 5);
+    cluster.run(12);
+    assert!(!cluster.round(0, &Orders::default()).is_rolled_back("m0"), "a reboot is no rollback");
+    cluster.run(120);
+    cluster.power_off(0, 5);
+    cluster.members[0].server.disk = snapshot;
+    cluster.cut(|_, _| true);
+    cluster.run(10);
+    cluster.heal();
+    assert_eq!(cluster.report(0).valve, Valve::HoldsIncus);
+    assert!(cluster.round(1, &Orders::default()).is_rolled_back("m0"));
+}
+
+#[test]
+fn member_that_was_reverted_with_its_memory_closes_at_once() {
+    let mut cluster = Cluster::armed(3, 0);
+    cluster.with_agent(0, |agent, now, server| {
+        let (boot, turn) = (agent.stored().boot, agent.stored().turn);
+        let ask = Ask { boot, turn, stamp: now + secs(600), is_endless: false };
+        let answer = Answer { ask, grant: Grant::Barred, is_witness: true };
+        agent.on_message(now, 1, &Message::Answer(answer), server)
+    });
+    cluster.run(2);
+    assert_eq!(cluster.report(0).valve, Valve::Closed);
+}
+
+#[test]
+fn lost_state_is_no_rollback() {
+    let mut cluster = Cluster::armed(3, 0);
+    cluster.power_off(2, 0);
+    cluster.run(20);
+    lose_state(&mut cluster, 2);
+    cluster.run(5);
+    assert!(!cluster.round(0, &Orders::default()).is_rolled_back("m2"));
 }

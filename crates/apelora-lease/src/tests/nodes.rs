@@ -163,7 +163,7 @@ fn oldest_stamp() -> Time {
 }
 
 fn aged_stamp(stamp: Time, step: Duration) -> Time {
-    (stamp - slow(step)).max(oldest_stamp())
+    stamp.saturating_sub(slow(step)).max(oldest_stamp())
 }
 
 impl Nodes {

@@ -128,6 +128,16 @@ async fn read_with_entries(conn: &mut Conn, members: &MemberMap) -> Result<Vec<N
     with_entries(conn, &rows).await
 }
 
+/// Returns the members that have a power lock or a shutdown lock.
+pub(super) async fn locked_members(conn: &mut Conn) -> Result<BTreeSet<MemberName>, DbError> {
+    let members = member::read_rows(conn).await?;
+    let nodes = read_with_entries(conn, &members).await?;
+    let is_locked = |(name, member): &(&MemberName, &MemberWithProof)| {
+        member.model.shutdown_lock.is_some() || !member_node(name, member, &nodes).power_locks.is_empty()
+    };
+    Ok(members.iter().filter(is_locked).map(|(name, _)| name.clone()).collect())
+}
+
 /// Locks and reads the nodes whose power locks apply to the member.
 ///
 /// With `skip_locked`, nodes that another transaction has locked are left out.

@@ -9,9 +9,10 @@
 //!
 //! Locks are taken in the order leader lease, member, fence record, node. A lock is taken by a write
 //! (`touched = touched + 1`), because a Galera cluster detects conflicts only between written rows. An
-//! operator's transaction skips the lease and locks the member first.
+//! operator's transaction skips the lease and locks the member first, except in [`conditional_lock`].
 
 mod audit_rows;
+mod conditional_lock;
 mod config;
 mod evidence;
 mod fault_entry;
@@ -71,7 +72,7 @@ pub use row_types::{
     StatusRow, StoredCheck, StoredInstance, StoredRecovery, Warning, WriteResult,
 };
 pub use shutdown_lock::TakenShutdownLock;
-pub use workers::DatabaseSite;
+pub use workers::{DatabaseSite, GaleraComponent};
 
 use transaction::{LeaderTx, lock_lease};
 

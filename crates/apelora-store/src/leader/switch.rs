@@ -6,12 +6,11 @@
 use apelora_fencing::ReasonCode;
 use apelora_maintenance::{Authority, Stamp};
 use futures_util::future::BoxFuture;
-use sea_query::{Expr, ExprTrait};
 use serde_json::json;
 use uuid::Uuid;
 
 use super::operator_writes::row_id;
-use super::transaction::{LEASE, update};
+use super::transaction::{LEASE, touch_lease, update};
 use super::{OperatorWriteError, lease};
 use crate::Store;
 use crate::engine::{Conn, DbError};
@@ -54,7 +53,7 @@ impl RetryableWrite for SetSwitch<'_> {
     }
 
     async fn lock(&mut self, conn: &mut Conn) -> Result<Option<bool>, DbError> {
-        update(conn, LEASE, ("name", LEASE_NAME.into()), [("touched", Expr::col("touched").add(1))]).await?;
+        touch_lease(conn).await?;
         Ok(lease::read(conn, 0).await?.enabled)
     }
 

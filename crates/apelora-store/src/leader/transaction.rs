@@ -209,6 +209,11 @@ pub(super) async fn lock_lease(
     Ok((lease.expires_at > lease.now).then_some(lease))
 }
 
+/// Locks the row of the leader lease for an operator, by a write that Galera can certify.
+pub(super) async fn touch_lease(conn: &mut Conn) -> Result<(), DbError> {
+    update(conn, LEASE, ("name", LEASE_NAME.into()), [("touched", Expr::col("touched").add(1))]).await
+}
+
 /// Builds the INSERT of one row from pairs of column and value.
 pub(super) fn insert_row(
     table: &'static str,

@@ -35,7 +35,52 @@ pub struct DatabaseSite {
     pub is_donor: bool,
 }
 
+/// The Galera nodes that the connected one is in touch with.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GaleraComponent {
+    /// Whether they have the quorum.
+    pub is_primary: bool,
+    /// Their number, with the connected node.
+    pub size: usize,
+    /// The hosts of all configured nodes, from `wsrep_cluster_address`.
+    pub hosts: Vec<String>,
+}
+
+/// The hosts in an address such as `gcomm://10.0.0.1,[fd00::2]:4567?option=value`.
+fn galera_hosts(address: &str) -> Vec<String> {
+    let list = address.trim_start_matches("gcomm://").split('?').next().unwrap_or_default();
+    let host = |node: &str| {
+        let mut parts =
+            node.strip_prefix('[').map_or_else(|| node.split(':'), |bracketed| bracketed.split(']'));
+        parts.next().unwrap_or_default().to_owned()
+    };
+    list.split(',').map(str::trim).filter(|node| !node.is_empty()).map(host).collect()
+}
+
 impl Store {
+    /// Asks a Galera node for its component, which it answers without a quorum too. Returns `None` for other databases.
+    pub fn galera_component(&self) -> BoxFuture<'_, Result<Option<GaleraComponent>, StoreError>> {
+        Box::pin(async move {
+            let Some(store) = self.local_reads() else { return Ok(None) };
+            let (mut conn, mut component) = (store.reader().await?, GaleraComponent::default());
+            for sql in [
+                "SHOW GLOBAL STATUS WHERE Variable_name IN ('wsrep_cluster_status', 'wsrep_cluster_size')",
+                "SHOW GLOBAL VARIABLES LIKE 'wsrep_cluster_address'",
+            ] {
+                for row in conn.fetch(Sql::plain(sql), &[CellKind::Text, CellKind::Text]).await? {
+                    let cells: Vec<_> = row.into_iter().filter_map(Cell::into_text).collect();
+                    let [name, value] = &cells[..] else { continue };
+                    match name.as_str() {
+                        "wsrep_cluster_status" => component.is_primary = value == "Primary",
+                        "wsrep_cluster_size" => component.size = value.parse().unwrap_or_default(),
+                        _ => component.hosts = galera_hosts(value),
+                    }
+                }
+            }
+            Ok(Some(component).filter(|component| !component.hosts.is_empty()))
+        })
+    }
+
     /// Asks the database server where it runs. The URL would not show that behind a proxy.
     pub fn database_site(&self) -> BoxFuture<'_, Result<DatabaseSite, StoreError>> {
         Box::pin(async move {
@@ -144,5 +189,15 @@ impl Store {
             }
             Ok(reports)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn galera_hosts_have_no_port_or_option() {
+        let hosts = super::galera_hosts("gcomm://10.0.0.1, db2:4567,[fd00::3]:4567?pc.wait_prim=no");
+        assert_eq!(hosts, ["10.0.0.1", "db2", "fd00::3"]);
+        assert_eq!(super::galera_hosts("gcomm://"), [""; 0]);
     }
 }

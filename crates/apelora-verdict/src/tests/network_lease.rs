@@ -69,8 +69,34 @@ fn an_armed_member_is_protected_without_a_bmc() {
 fn a_single_network_gets_a_note() {
     let mut cluster = Cluster::armed(&[]);
     cluster.lease("s1").has_one_network = true;
+    assert!(cluster.sentence("single_network").contains("no second network for s1."));
+    NAMES.iter().for_each(|name| cluster.lease(name).has_one_network = true);
     cluster.assert(0, false, ALL_WELL);
     assert!(cluster.sentence("single_network").contains("all valves close"));
+    cluster.lease("s2").unanswered_addresses = vec![[10, 0, 1, 2].into()];
+    assert!(cluster.sentence("single_network").contains("no agent answers the worker at 10.0.1.2"));
+}
+
+#[test]
+fn removed_servers_in_the_roster_are_named_although_all_members_are_armed() {
+    let mut cluster = Cluster::armed(&[]);
+    NAMES.iter().for_each(|name| cluster.lease(name).former_members = vec!["s5".into(), "s6".into()]);
+    let sentence = cluster.sentence("roster_outdated");
+    assert!(
+        sentence.contains("still names s5 and s6") && sentence.contains("network-lease enable"),
+        "{sentence}"
+    );
+}
+
+#[test]
+fn rolled_back_disk_is_not_blamed_on_the_firewall() {
+    for valve in ["not_enrolled", "holds_incus"] {
+        let mut cluster = Cluster::armed(&NAMES);
+        cluster.disarm("s1", Unarmed::NotInRoster, Some(valve));
+        cluster.lease("s1").is_rolled_back = true;
+        assert_eq!(cluster.findings()[0], "roster_outdated s1");
+        assert!(cluster.sentence("roster_outdated").starts_with("The system disk of s1 was rolled back"));
+    }
 }
 
 #[test]
@@ -378,4 +404,15 @@ fn the_minute_before_a_member_arms_is_explained() {
         cluster.disarm("s1", Unarmed::Arming, Some("released"));
         assert!(cluster.sentence(code).contains("takes a minute") && !cluster.verdict().needs_person);
     }
+}
+
+#[test]
+fn headline_announces_no_power_off_through_an_unreachable_bmc() {
+    let mut cluster = Cluster::armed(&NAMES);
+    let status = &mut cluster.fail("s2", MemberState::Silent, false).status;
+    status.condition.as_mut().unwrap().will_be_switched_off = true;
+    let reason = Some("bmc_unreachable".into());
+    status.check = Some(apelora_fencing::status::CheckStatus { age_ms: 0, reason, detail: String::new() });
+    let headline = cluster.verdict().headline;
+    assert!(headline.starts_with("s2 is silent, and will be cut off unless it comes back."), "{headline}");
 }

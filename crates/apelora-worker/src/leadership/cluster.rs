@@ -22,6 +22,7 @@ use tracing::{info, warn};
 
 use super::catalog::SharedCatalog;
 use super::connector::Connector;
+use super::context::WorkerContext;
 use super::member_reports::{ReportCache, ReportRequest};
 use super::new_connection;
 use super::probe::{ProbeResult, Prober};
@@ -90,11 +91,17 @@ pub(crate) trait ClusterSource: Send + Sync {
     }
 }
 
-/// Reads the member list from two members, within a time limit.
-pub(super) async fn read_cluster(cluster: &dyn ClusterSource, clock: &Arc<dyn Clock>) -> ClusterReading {
-    timeout(READ_TIMEOUT + READ_SLACK, cluster.read(clock)).await.unwrap_or_else(|_| {
-        ClusterReading::unreadable(ViewError::Unreadable("the cluster did not answer in time".into()))
-    })
+/// Reads the member list from two members, within a time limit. A list is evidence that the network works.
+pub(super) async fn read_cluster(context: &WorkerContext) -> ClusterReading {
+    let Ok(reading) = timeout(READ_TIMEOUT + READ_SLACK, context.cluster.read(&context.clock)).await else {
+        return ClusterReading::unreadable(ViewError::Unreadable(
+            "the cluster did not answer in time".into(),
+        ));
+    };
+    if let Ok(view) = &reading.view {
+        lock(&context.network).observe_list(context.clock.boot(), view);
+    }
+    reading
 }
 
 /// An Incus cluster: the configured endpoints, and those learnt from member lists.

@@ -156,7 +156,7 @@ async fn answering_agents(context: &WorkerContext) -> Option<Vec<MemberName>> {
 
 /// Whether the worker gets the member lists and the setting that the guards ask for, and whether a new connection works.
 async fn check_cluster(context: &WorkerContext) -> (bool, NewConnection) {
-    let reading = read_cluster(&*context.cluster, &context.clock).await;
+    let reading = read_cluster(context).await;
     let is_confirmed = |view| context.config.incus.single_view || reading.second.witness(view).is_some();
     (reading.view.as_ref().is_ok_and(is_confirmed) && reading.healing != Healing::Unknown, reading.connection)
 }

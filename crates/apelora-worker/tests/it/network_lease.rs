@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use apelora_fencing::network_lease::unanswered_addresses;
 use apelora_lease::agent::{Found, Stored};
 use apelora_lease::roster::{Key, Member};
 use apelora_lease::wire::{LEADER, MAX_DATAGRAM, Wire};
@@ -129,10 +130,19 @@ async fn a_round_reaches_all_addresses_carries_its_orders_and_ends_when_it_is_co
     let began = Instant::now();
     let round = ask(&roster, &Orders::default(), LONG).await.unwrap();
     assert_eq!(answered(&round), ["s1", "s2", "s3"]);
+    assert_eq!(unanswered_addresses(&round, "s2"), [IpAddr::from([127, 0, 0, 2])]);
     let round = ask(&roster, &round.orders(|name| Some(name == "s3"), &[]), LONG).await.unwrap();
     let wishes: Vec<_> = round.members().map(|(_, report)| report.unwrap().is_wished_armed).collect();
     assert_eq!(wishes, [false, false, true]);
     assert!(began.elapsed() < LONG / 2);
+}
+
+#[tokio::test]
+async fn second_network_of_the_last_member_is_heard_too() {
+    use Behaviour::{Answers, LosesFirstRequest};
+    let third = [("127.0.0.3", Answers), ("127.0.0.4", LosesFirstRequest)];
+    let (roster, _) = start(&[&[("127.0.0.1", Answers)], &[("127.0.0.2", Answers)], &third]).await;
+    assert_eq!(ask(&roster, &Orders::default(), LONG).await.unwrap().answered.len(), 4);
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal as _};
 use std::net::SocketAddr;
 use std::process::Command;
+use std::slice;
 use std::time::{Duration, Instant};
 
 use apelora_fencing::Product;
@@ -12,7 +13,7 @@ use apelora_sharing::{HostReport, Role, Wish};
 use serde::Serialize;
 use serde_json::json;
 
-use super::network_lease::advice;
+use super::network_lease::{advice, moved_hosts, removal};
 use super::setup;
 use crate::cli::HostCommand;
 use crate::command_error::CommandError;
@@ -75,11 +76,20 @@ pub(super) fn run(command: HostCommand, environment: &EnvVars) -> Result<(), Com
         HostCommand::Remove { names, yes } => {
             let (product, members) = setup::members(&files, environment)?;
             let (client, gone) = (product.command(), gone(&names, members.as_deref()));
-            check_seats(&agents, names.iter().filter(|name| !gone.contains(name)))?;
-            change(&agents, Change::Remove { names: names.clone(), gone: gone.clone() }, yes)?;
+            // Another machine has taken the name of such a host.
+            let moved = moved_hosts(&joined.version.roster().hosts, setup::member_urls(&files, environment)?);
+            // The BMC entry of a replaced host would let a failure of its successor power off the old machine.
+            let unmapped: Vec<_> = names
+                .iter()
+                .filter(|name| gone.contains(name) || moved.contains_key(*name))
+                .cloned()
+                .collect();
+            check_seats(&agents, names.iter().filter(|name| !unmapped.contains(name)))?;
+            change(&agents, Change::Remove { names: names.clone(), gone: unmapped.clone() }, yes)?;
             advice::after_removal(&joined.version, &names).iter().try_for_each(|line| print_line(line))?;
             gone.iter().filter(|name| is_server(name)).try_for_each(|name| print_line(&about_node(name)))?;
-            let mut kept = names.iter().filter(|name| !gone.contains(name) && has_bmc(&files, &joined, name));
+            let mut kept =
+                names.iter().filter(|name| !unmapped.contains(name) && has_bmc(&files, &joined, name));
             kept.try_for_each(|name| {
                 print_line(&format!(
                     "{name} may still be in the cluster, so its BMC entry stays. After `{client} cluster remove {name}`, repeat this command."
@@ -155,7 +165,7 @@ fn rename(agents: &Agents<'_>, old: &str, new: &str, is_confirmed: bool) -> Resu
     let change = Change::Rename { old: old.to_owned(), new: new.to_owned() };
     if !agents.change(change.clone(), true)?.changes.is_empty() {
         print_line(&format!("This renames {old} to {new}. It keeps its role, its BMC and its passwords."))?;
-        setup::confirm(is_confirmed)?;
+        setup::confirm_if_attended(is_confirmed)?;
     }
     print_line(&agents.change(change, false)?.sentence())?;
     advice::after_rename(&agents.joined.version, old, new).iter().try_for_each(|line| print_line(line))
@@ -282,6 +292,13 @@ fn change(agents: &Agents<'_>, change: Change, is_confirmed: bool) -> Result<(),
     if !trial.changes.is_empty() {
         print_line(&format!("This {}.", trial.changes.join("; ")))?;
         setup::confirm(is_confirmed)?;
+    }
+    match &change {
+        Change::Remove { names, .. } => removal::release(&agents.joined.version, names),
+        Change::Replace { old, is_gone: true, .. } => {
+            removal::release(&agents.joined.version, slice::from_ref(old));
+        }
+        _ => {}
     }
     let changed = agents.change(change, false)?;
     changed.notes.iter().chain([&changed.sentence()]).try_for_each(|line| print_line(line))

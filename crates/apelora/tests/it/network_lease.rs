@@ -191,6 +191,15 @@ fn the_lease_is_switched_on_changed_and_switched_off() {
 }
 
 #[test]
+fn host_remove_releases_the_member_first() {
+    let hosts = Hosts::start();
+    hosts.expect("s1", &format!("network-lease enable --yes --port {}", hosts.port), 0, &["is on."]);
+    hosts.arm();
+    hosts.cluster.site.cluster().remove("s4").unwrap();
+    hosts.expect("s1", "host remove s4 --yes", 0, &["s4 is released from the network lease."]);
+}
+
+#[test]
 fn of_two_runs_at_once_the_overtaken_one_stops() {
     let mut hosts = Hosts::start();
     hosts.machines[3].set_deaf(true);

@@ -48,8 +48,12 @@ class Agents:
         self.share("on")
 
     def share(self, phase: str) -> None:
-        network = self.cluster.environment["INCUS_LAB_NET2"]
-        members = [{"name": name, "addresses": [f"{network}.1{name[1]}"]} for name in self.cluster.members]
+        # A seat counts only with the member's cluster address. The workers reach only the second network.
+        networks = [self.cluster.environment[name] for name in ("INCUS_LAB_NET1", "INCUS_LAB_NET2")]
+        members = [
+            {"name": name, "addresses": [f"{network}.1{name[1]}" for network in networks]}
+            for name in self.cluster.members
+        ]
         roster = {"generation": 1, "phase": phase, "port": 7386, "key": self.key, "members": members}
         for file in self.roster, *(self.work / member / ROSTER for member in self.cluster.members):
             file.parent.mkdir(parents=True, exist_ok=True)

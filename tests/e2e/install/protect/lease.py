@@ -3,6 +3,7 @@
 What a member does is judged from the switch: by the writes that reach a storage there, and by the frames that arrive.
 """
 
+import concurrent.futures
 import contextlib
 import json
 import re
@@ -228,6 +229,21 @@ def work_start_returns_when_the_valve_is_gone(lab: Lab) -> None:
         site.all_are_armed()
 
 
+def one_of_three_conditional_locks_succeeds(lab: Lab) -> None:
+    """Each host asks its own Galera node."""
+    site = Site.whole(lab)
+    for _ in range(3):
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            start = "apelora member work start {} --reason kernel --if-safe"
+            attempts = list(pool.map(lambda host, start=start: host.attempt(start.format(host.name)), lab.members))
+        equal(sorted(done.returncode for done in attempts), [0, 1, 1], f"the exit codes of {attempts}")
+        winner = next(host for host, done in zip(lab.members, attempts, strict=True) if done.returncode == 0)
+        listed = json.loads(winner.run("apelora member list --format json"))["members"]
+        equal([one["name"] for one in listed if one["power_locks"]], [winner.name], "the locked members")
+        winner.run(f"apelora member work stop {winner.name}")
+        site.all_are_armed()
+
+
 def disable_returns_when_all_valves_are_gone(lab: Lab) -> None:
     site = Site.whole(lab)
     with site.unharmed(site.servers):
@@ -433,7 +449,11 @@ YEAR = Year(
         "leader": [the_server_returns_and_arms_again, another_worker_goes_on_when_the_leaders_server_is_killed],
         "dead-agent": [a_dead_agent_stays_silent_through_flushes_and_a_reboot],
         "healed-cut": [a_cut_that_heals_after_the_restart_has_no_second_writer],
-        "release": [work_start_returns_when_the_valve_is_gone, disable_returns_when_all_valves_are_gone],
+        "release": [
+            work_start_returns_when_the_valve_is_gone,
+            one_of_three_conditional_locks_succeeds,
+            disable_returns_when_all_valves_are_gone,
+        ],
         "reboot": [a_clean_reboot_moves_nothing],
         "agents": [a_flush_and_a_killed_agent_close_no_valve, a_frozen_agent_is_replaced_before_its_lease_ends],
         "package": [a_reinstalled_package_comes_into_use_and_closes_no_valve],

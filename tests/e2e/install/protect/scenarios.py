@@ -5,8 +5,8 @@ after the repair. setup.py has `flags`, `outside` and `database`, upgrade.py has
 and outage.py has `site-outage`.
 `year-servers` (servers.py) and `year-changes` (changes.py) go on with the installation that they find,
 or make one. They change the cluster's members, so no other scenario can follow them. `lease` (lease.py) makes
-an installation without BMCs, and must be last too. So must `restore` (restore.py), which loses all hosts.
-JOB limits these four to some jobs, and
+an installation without BMCs, and must be last too. So must `restore` (restore.py), which loses all hosts,
+and `year-replacement` (replacement.py). JOB limits these five to some jobs, and
 `SCENARIO:not:JOB,...` to all others. If `lxd` (lxd.py) is among the scenarios, the cluster is Debian's LXD.
 
     APELORA_TEST_NO_CUTS=1       skips the failure that follows each job
@@ -23,7 +23,7 @@ from harness import equal
 from incus_cluster import MEMBERS, ran_once
 from receivers import Request
 
-from install.protect import changes, lease, lxd, page, restore, servers
+from install.protect import changes, lease, lxd, page, replacement, restore, servers
 from install.protect.lab import Answers, Host, Lab, at_once
 from install.protect.leaks import passwords_stay_private
 from install.protect.operator import answers, tokens
@@ -176,6 +176,7 @@ ALL = {
 YEARS = {
     "year-servers": servers.YEAR,
     "year-changes": changes.YEAR,
+    "year-replacement": replacement.YEAR,
     "restore": restore.YEAR,
     "lease": lease.YEAR,
 }

@@ -30,7 +30,18 @@ GUARDED = {
     *(f"{guest}{trick}" for guest in ("bridged", "macvlan", "tap") for trick in TRICKS),
 }
 # What a closed valve lets out too.
-EXEMPT = {"message", "message-ipv6", "resolver", "open-port", "dhcp", "lacp", "eapol", "tagged-arp"}
+EXEMPT = {
+    "message",
+    "message-ipv6",
+    "resolver",
+    "open-port",
+    "dhcp",
+    "lacp",
+    "eapol",
+    "tagged-arp",
+    "arp-probe",
+    "tagged-arp-probe",
+}
 
 HOST, HOST_MAC = "192.0.2.11", bytes.fromhex("020000000011")
 NOBODY, NOBODY_IPV6, NOBODY_MAC = "192.0.2.99", "2001:db8::99", bytes.fromhex("020000000099")
@@ -100,6 +111,7 @@ def main(site: str, mark: int) -> None:
     raw("s1", "br0", frame("host-raw", HOST, (PORT, PORT), HOST_MAC), frame("dhcp", "0.0.0.0", (68, 67), HOST_MAC))
     raw("s1", "eth1", NOBODY_MAC + HOST_MAC + b"\x88\x09<<lacp>>", NOBODY_MAC + HOST_MAC + b"\x88\x8e<<eapol>>")
     raw("s1", "eth1", tagged(arp("tagged-arp", HOST)), tagged(arp("foreign-tagged-arp", NOBODY)))
+    raw("s1", "br0", arp("arp-probe", "0.0.0.0"), tagged(arp("tagged-arp-probe", "0.0.0.0")))
     # This has the host's address where a tagged ARP frame has its sender's.
     packet = tagged(frame("host-tagged", HOST, (PORT, PORT), HOST_MAC))
     raw("s1", "eth1", packet[:32] + socket.inet_aton(HOST) + packet[36:])

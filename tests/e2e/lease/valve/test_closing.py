@@ -108,9 +108,19 @@ def test_rubbish_datagrams_and_a_damaged_roster_change_nothing() -> None:
                 udp.sendto(site.seal(b"\1\1\0" + bytes([200]) + random.randbytes(length % 40)), (s1.address, PORT))
                 time.sleep(0.002)
         until(lambda: "it is not a roster" in s1.text("log"), 10, "the roster's damage is logged")
-        roster.unlink()
         never_closes(site, since)
         equal(s1.turn(), turn)
+
+
+def test_a_member_whose_roster_file_is_deleted_releases_and_arms_when_it_is_back() -> None:
+    with armed() as site:
+        s1, since = site.s1, time.time()
+        (s1.root / "etc/apelora/network-lease.json").unlink()
+        s1.becomes("released")
+        equal(s1.tables(), [])
+        site.share("on")
+        s1.becomes("open")
+        never_closes(site, since)
 
 
 def test_a_closed_valve_survives_its_nft_and_covers_new_devices() -> None:

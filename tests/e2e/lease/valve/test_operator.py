@@ -219,3 +219,22 @@ def test_a_barred_member_is_named_by_its_peers_and_stays_closed_without_its_stat
         refused = s1.run("open")
         assert refused.returncode == 1 and "is barred" in refused.stderr and s1.tables(), refused
         assert "DO NOT OPEN s1" in s2.run("open").stdout
+
+
+def test_a_rolled_back_member_says_so_and_a_new_roster_starts_its_incus() -> None:
+    with armed() as site:
+        s1, snapshot = site.s1, (site.s1.state / "state").read_bytes()
+        for wish, valve in ((False, "released"), (True, "open")):
+            s1.order(wish=wish)
+            s1.becomes(valve)
+        s1.lose_power()
+        (s1.state / "state").write_bytes(snapshot)
+        s1.boot()
+        s1.start()
+        s1.becomes("not_enrolled")
+        gate = incus_waits(site)
+        assert "rolled back. Run `apelora network-lease enable`" in s1.run("show").stdout
+        site.share("releasing")
+        site.generation += 1
+        site.share("trial")
+        equal(gate.wait(20), 0)

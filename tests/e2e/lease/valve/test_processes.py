@@ -50,13 +50,34 @@ def test_a_killed_holder_of_a_closed_valve_reboots_the_host_at_once() -> None:
         until(site.s1.has_rebooted, 10, "the host reboots")
 
 
-def test_a_killed_holder_without_an_agent_reboots_the_host_and_incus_then_waits_for_the_peers() -> None:
+def test_killing_both_processes_resets_nobody_if_they_are_restarted_in_time() -> None:
+    with armed() as site:
+        s1, since, turn = site.s1, time.time(), site.s1.turn()
+        s1.signal("KILL", "agent", "valve")
+        equal(s1.holder.wait(20), 1, "the unit, which systemd then starts again")
+        s1.agent.wait(10)
+        s1.start()
+        never_closes(site, since)
+        equal((s1.has_rebooted(), s1.turn()), (False, turn))
+
+
+def test_a_holder_that_cannot_start_again_reboots_the_host_before_its_lease_ends() -> None:
+    with armed() as site:
+        s1, killed = site.s1, time.time()
+        s1.signal("KILL", "agent", "valve")
+        s1.holder.wait(20)
+        s1.spawn("nft flush ruleset; while sleep 1; do lease valve-ended; done")
+        until(s1.has_rebooted, LEASE + 5, "the host reboots")
+        equal(site.since(killed + LEASE), set())
+
+
+def test_a_holder_that_systemd_has_stopped_reboots_the_host_and_incus_then_waits_for_the_peers() -> None:
     with armed() as site:
         s1 = site.s1
         site.cut()
-        s1.signal("KILL", "agent")
-        s1.agent.wait(10)
-        s1.spawn(f"kill -KILL {s1.pid('valve')}")
+        s1.signal("KILL", "agent", "valve")
+        s1.holder.wait(20)
+        s1.spawn("SERVICE_RESULT=timeout lease valve-ended")
         until(s1.has_rebooted, 10, "the host reboots")
         assert "restarts at once" in s1.text("dev/console")
         s1.boot()
@@ -77,7 +98,7 @@ def test_after_a_boot_the_probe_finds_a_firewall_that_would_keep_a_closed_valve_
         s1.start()
         equal(s1.run("wait").returncode, 0)
         s1.is_hindered("did not pass the closed valve")
-        assert s1.text("log").count("This member is armed.") == 1, "it has armed without a probe"
+        assert s1.text("log").count("This member is armed") == 1, "it has armed without a probe"
         s1.sh("nft flush ruleset")
         s1.becomes("open", 60)
 
@@ -123,13 +144,22 @@ def test_a_stop_releases_and_the_released_member_needs_neither_process() -> None
         equal(s1.run("wait").returncode, 0)
 
 
+def test_an_agent_that_cannot_release_ends_once_its_valve_has_closed() -> None:
+    with armed() as site:
+        s1, cut = site.s1, site.cut()
+        s1.signal("TERM", "agent")
+        equal(s1.agent.wait(LEASE + 10), 1)
+        assert time.time() > cut + LEASE - 8 and "ends without a release" in s1.text("log")
+        s1.begin_shutdown()
+        until(s1.has_rebooted, 20, "the host reboots")
+        assert "shuts down with a closed valve" in s1.text("dev/console")
+
+
 def test_a_shutdown_without_a_release_reboots_before_the_tables_go() -> None:
     with armed() as site:
         s1 = site.s1
-        site.cut()
-        s1.signal("TERM", "agent")
-        equal(s1.agent.wait(30), 1)
-        assert "ends without a release" in s1.text("log")
+        s1.signal("KILL", "agent")
+        s1.agent.wait(10)
         s1.signal("TERM", "valve")
         until(lambda: "ignores the signal" in s1.text("log"), 10, "the holder stays outside a shutdown")
         s1.begin_shutdown()
@@ -175,3 +205,14 @@ def test_a_full_disk_takes_changes_and_a_read_only_one_closes_nothing() -> None:
         s1.agent.wait(10)
         s1.start_agent()
         never_closes(site, since)
+
+
+def test_a_stop_waits_for_a_slow_disk_while_the_valve_is_open() -> None:
+    with armed() as site:
+        s1, since = site.s1, time.time()
+        s1.sh(f"mount -o remount,ro {s1.state}")
+        s1.begin_shutdown()
+        s1.signal("TERM", "agent")
+        never_closes(site, since)
+        s1.sh(f"mount -o remount,rw {s1.state}")
+        equal((s1.agent.wait(20), s1.tables(), s1.has_rebooted()), (0, [], False))

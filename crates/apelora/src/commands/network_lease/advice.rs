@@ -12,7 +12,7 @@ use crate::sharing::network_lease::roster_of;
 const ENABLE: &str = "`apelora network-lease enable`";
 
 /// The roster of a lease that is not off.
-fn active(version: &Version) -> Option<Roster> {
+pub(super) fn active(version: &Version) -> Option<Roster> {
     roster_of(version).ok().flatten().filter(|roster| roster.phase != Phase::Off)
 }
 

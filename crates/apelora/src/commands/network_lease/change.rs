@@ -1,17 +1,19 @@
 //! `network-lease enable` and `disable`: gathers the facts, and carries out the steps.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use apelora_client::Client;
 use apelora_client::api::Member;
 use apelora_fencing::Product;
 use apelora_fencing::condition::MemberState;
+use apelora_fencing::network_lease::unanswered_addresses;
 use apelora_lease::change::{self, Facts, Step, Wanted};
 use apelora_lease::{BARRED_REBOOT, LEASE, Phase, Roster, Round, roster};
 use apelora_sharing::{HostReport, Key};
 
-use super::layout::{Layout, address_of};
+use super::layout::{Layout, address_of, moved_hosts};
 use super::networks;
 use crate::cli::{ConfigArgs, Flags, NetworkLeaseArgs};
 use crate::command_error::CommandError;
@@ -67,6 +69,17 @@ pub(super) fn enable(args: &NetworkLeaseArgs, environment: &EnvVars) -> Result<(
         )
     })?;
     let hosts = run.joined.version.roster().hosts;
+    let rejoin = |(name, address): (String, IpAddr)| {
+        format!(
+            "the cluster lists {name} at {address}, but it has joined Apelora from another address. If that was another \
+             machine, run `apelora host remove {name}` first. Let it join with `apelora host add {name}`"
+        )
+    };
+    let moved: Vec<_> =
+        moved_hosts(&hosts, setup::member_urls(&run.files, environment)?).into_iter().map(rejoin).collect();
+    if !moved.is_empty() {
+        return Err(failure("nothing was changed", &moved));
+    }
     let layout =
         |args| Layout::wanted(cluster, &hosts, run.roster.as_ref(), args).map_err(CommandError::escaped);
     let mut with_offers = args.clone();
@@ -97,6 +110,13 @@ pub(super) fn enable(args: &NetworkLeaseArgs, environment: &EnvVars) -> Result<(
             }
             None => format!("{name} does not answer."),
         })?;
+        for address in round.iter().flat_map(|round| unanswered_addresses(round, name)) {
+            print_line(&format!(
+                "{name} does not answer at {address}, so that network is not known to carry its lease. Open the UDP port \
+                 {} there.",
+                wanted.port
+            ))?;
+        }
     }
     say(
         "",

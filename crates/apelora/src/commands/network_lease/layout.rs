@@ -37,6 +37,20 @@ pub(super) fn address_of(host: &Host) -> IpAddr {
     listed.unwrap_or(host.address).ip()
 }
 
+/// Returns the hosts that the cluster lists at another address than they have joined from, each with that address.
+///
+/// `urls` has the cluster's members. As for the leader, host names and loopback addresses identify no machine.
+pub(in crate::commands) fn moved_hosts(
+    hosts: &BTreeMap<String, Host>,
+    urls: BTreeMap<String, String>,
+) -> BTreeMap<String, IpAddr> {
+    let moved = |(name, url): (String, String)| {
+        let listed = url.strip_prefix("https://")?.parse::<SocketAddr>().ok()?.ip();
+        (!listed.is_loopback() && listed != address_of(hosts.get(&name)?)).then_some((name, listed))
+    };
+    urls.into_iter().filter_map(moved).collect()
+}
+
 impl Layout {
     /// The layout of a lease that is off.
     pub(super) const NONE: Self = Self { port: DEFAULT_PORT, members: Vec::new(), open_ports: Vec::new() };
@@ -140,6 +154,20 @@ mod tests {
 
     fn second(name: &str, address: [u8; 4]) -> NetworkLeaseArgs {
         NetworkLeaseArgs { member_address: vec![(name.into(), address.into())], ..Default::default() }
+    }
+
+    #[test]
+    fn host_has_moved_only_if_its_listed_ip_address_differs() {
+        let (address, key) = (([10, 9, 0, 1], 7385).into(), HostKey([1; 16]));
+        let incus_url = Some("https://10.0.0.1:8443".to_owned());
+        let host = Host { address, key, role: Role::Member, incus_url, account: String::new() };
+        let hosts = BTreeMap::from([("s1".to_owned(), host)]);
+        for (listed, has_moved) in
+            [("10.0.0.1", false), ("10.0.0.7", true), ("127.0.0.1", false), ("s1", false)]
+        {
+            let urls = ["s1", "s2"].map(|name| (name.to_owned(), format!("https://{listed}:8443")));
+            assert_eq!(moved_hosts(&hosts, urls.into()).len(), usize::from(has_moved), "{listed}");
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod layout;
 mod networks;
 pub(super) mod orphaned;
 pub(super) mod release;
+pub(super) mod removal;
 pub(super) mod show;
 
 use std::process::Command;
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use apelora_lease::{Orders, Roster, Round};
 
+pub(super) use layout::moved_hosts;
 pub(super) use show::reported_valve;
 
 use super::member_confirm_off::DOUBLE_RUN_WARNING;
@@ -23,7 +25,7 @@ use super::setup;
 use crate::cli::NetworkLeaseCommand;
 use crate::command_error::CommandError;
 use crate::config::{EnvVars, Installation};
-use crate::output::{print_message, terminal_width};
+use crate::output::terminal_width;
 use crate::system::single_thread_runtime;
 use crate::table::hanging_indent;
 
@@ -67,9 +69,9 @@ fn open_valve(is_confirmed: bool, environment: &EnvVars) -> Result<(), CommandEr
          have started its instances elsewhere, and may still do so LATER, when they hear each other again. IF THEY HAVE \
          or do, {DOUBLE_RUN_WARNING}. It is safer to mend the network. Otherwise open every member that has power, or none:"
     );
-    print_message(&hanging_indent("", &warning, terminal_width()));
+    crate::prompt::explain(&hanging_indent("", &warning, terminal_width()));
     for (number, step) in (1..).zip(OPENING_STEPS) {
-        print_message(&hanging_indent(&format!("{number}. "), step, terminal_width()));
+        crate::prompt::explain(&hanging_indent(&format!("{number}. "), step, terminal_width()));
     }
     setup::confirm(is_confirmed)?;
     let program = Installation::new(environment).root().join(PROGRAM);

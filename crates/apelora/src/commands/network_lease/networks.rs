@@ -1,7 +1,6 @@
 //! Finds the further networks that the members share, and offers them for the lease.
 
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal as _};
 use std::net::IpAddr;
 
 use apelora_lease::roster::{Member, is_in_network};
@@ -56,9 +55,7 @@ pub(super) fn offer(
             flags.join(" ")
         );
         print_message(&hanging_indent("", &printable(&text), terminal_width()));
-        if !is_confirmed
-            && io::stdin().is_terminal()
-            && prompt::is_yes("Use this network too? Type yes or no:")?
+        if !is_confirmed && prompt::is_attended() && prompt::is_yes("Use this network too? Type yes or no:")?
         {
             accepted.extend(offer);
         }

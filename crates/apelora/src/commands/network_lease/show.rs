@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use apelora_client::api::OpenEnum;
+use apelora_fencing::network_lease::unanswered_addresses;
 use apelora_lease::roster::Member;
 use apelora_lease::{Phase, Roster, Round, Standing, Valve};
 use apelora_worker::network_lease::read_roster;
@@ -27,6 +28,8 @@ struct Row<'a> {
     hindrance: Option<&'a str>,
     unheard: Vec<&'a str>,
     barred_by: Vec<&'a str>,
+    unanswered_addresses: Vec<IpAddr>,
+    is_rolled_back: bool,
 }
 
 /// Names the state of a valve as the leader reports it.
@@ -108,6 +111,8 @@ fn rows<'a>(roster: &'a Roster, round: &'a Round) -> Vec<Row<'a>> {
         hindrance: round.report(name).and_then(|report| report.hindrance.as_deref()),
         unheard: round.unheard_by(name).collect(),
         barred_by: round.barred_by(name).collect(),
+        unanswered_addresses: unanswered_addresses(round, name),
+        is_rolled_back: round.is_rolled_back(name),
     };
     roster.members.iter().map(row).collect()
 }
@@ -118,7 +123,11 @@ fn notes(row: &Row<'_>) -> Option<String> {
         row.valve.is_none().then(|| {
             "unless it is off, look at its firewall and `systemctl status apelora-lease`".to_owned()
         }),
-        (row.valve == Some(Valve::NotEnrolled)).then(|| "run `apelora network-lease enable`".to_owned()),
+        row.is_rolled_back.then(|| "its system disk was rolled back".to_owned()),
+        (row.is_rolled_back || row.valve == Some(Valve::NotEnrolled))
+            .then(|| "run `apelora network-lease enable`".to_owned()),
+        (!row.unanswered_addresses.is_empty())
+            .then(|| format!("no answer at {}", joined(&row.unanswered_addresses))),
         row.hindrance.map(|hindrance| format!("cannot arm: {hindrance}")),
         (!row.unheard.is_empty()).then(|| format!("does not hear {}", joined(&row.unheard))),
     ];

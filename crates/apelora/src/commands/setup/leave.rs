@@ -33,7 +33,7 @@ pub(in crate::commands) fn leave(
              works, first run `apelora network-lease disable`.",
         );
     }
-    super::confirm(is_confirmed)?;
+    super::confirm_if_attended(is_confirmed)?;
     let name = match joined {
         Some(joined) => joined.name,
         None => files.settings()?.get("host").unwrap_or_else(system::host_name),

@@ -1,6 +1,6 @@
 //! The faults that only a site with the network lease has.
 
-use super::{NetworkLease, Opening};
+use super::{Former, NetworkLease, Opening};
 use crate::night::NEVER;
 use crate::night::rng::Rng;
 use crate::night::script::{Fault, ScriptEvent};
@@ -51,6 +51,15 @@ pub(crate) enum LeaseFault {
     Reinstalled(u64),
     /// The agent's state is deleted.
     LostState,
+    /// `apelora host remove` deletes the roster's file, and the host joins again later.
+    HostRemoved(u64),
+    HostAdded,
+    /// The server is evacuated, and a new machine takes its name at another address.
+    Replaced(Former),
+    /// An operator takes a snapshot of the system disk.
+    Snapshot,
+    /// The server reboots into that snapshot.
+    RolledBack,
 }
 
 impl LeaseFault {
@@ -140,6 +149,15 @@ impl NetworkLease {
             LeaseFault::OpenedAsAdvised => self.opening = Some(Opening::default()),
             LeaseFault::Reinstalled(joins_after) => return self.reinstall(night, n, joins_after),
             LeaseFault::LostState => self.lose_state(n),
+            LeaseFault::HostRemoved(duration) => {
+                machine.is_removed = true;
+                night.invariants.count("a host was removed");
+                return vec![(now + duration, ScriptEvent::Fault(Fault::Lease(LeaseFault::HostAdded), n))];
+            }
+            LeaseFault::HostAdded => machine.is_removed = false,
+            LeaseFault::Replaced(former) => return self.replace(night, n, former),
+            LeaseFault::Snapshot => self.take_snapshot(n),
+            LeaseFault::RolledBack => return self.roll_back(night, n),
         }
         Vec::new()
     }

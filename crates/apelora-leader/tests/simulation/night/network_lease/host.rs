@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_lease::agent::{Found, Stored};
+use apelora_lease::wire::LEADER;
 use apelora_lease::{Agent, Message, Phase, Roster, Seat, Time};
 
-use super::roster_change::{seat_of, server_at};
+use super::roster_change::{machine_at, seat_of};
 
 /// The rates of the clocks in thousandths. The fastest gains a tenth on the slowest.
 pub(super) const RATES: [u64; 2] = [953, 1_048];
@@ -18,7 +19,7 @@ const FIRST_READING: Duration = Duration::from_secs(5);
 pub(super) struct Datagram {
     /// The generation of the roster whose key has sealed it.
     pub(super) generation: u64,
-    /// The server that has sent it, and its seat; `None` for the leader.
+    /// The id of the machine that has sent it, and its seat; `None` for the leader.
     pub(super) from: Option<(usize, Seat)>,
     pub(super) to: usize,
     pub(super) message: Message,
@@ -31,6 +32,10 @@ pub(crate) struct Machine {
     pub(crate) host: Host,
     /// The roster's file.
     pub(super) file: Arc<Roster>,
+    /// Whether `apelora host remove` has deleted that file.
+    pub(super) is_removed: bool,
+    /// A snapshot of the system disk, with the state and the roster's file.
+    pub(super) snapshot: Option<(Option<Stored>, Arc<Roster>)>,
     /// The start of the server's boot that the kernel belongs to.
     pub(super) on_at: u64,
     pub(super) dead_until: u64,
@@ -54,7 +59,7 @@ pub(crate) struct Machine {
 /// Everything but the agent's process.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Host {
-    server: usize,
+    pub(super) id: usize,
     pub(crate) rate: u64,
     kernel_at: u64,
     pub(crate) disk: Option<Stored>,
@@ -67,11 +72,13 @@ pub(crate) struct Host {
 }
 
 impl Machine {
-    pub(super) fn new(server: usize, rate: u64, file: Arc<Roster>) -> Self {
+    pub(super) fn new(id: usize, rate: u64, file: Arc<Roster>) -> Self {
         Self {
             agent: None,
-            host: Host { server, rate, may_incus_run: true, ..Host::default() },
+            host: Host { id, rate, may_incus_run: true, ..Host::default() },
             file,
+            is_removed: false,
+            snapshot: None,
             on_at: 0,
             dead_until: 0,
             opening: None,
@@ -88,18 +95,42 @@ impl Machine {
 
     /// Starts the kernel of the boot that began at `on_at`. Only the disk is left of the one before.
     pub(super) fn start_kernel(&mut self, now: u64, on_at: u64) {
-        let Host { server, rate, disk, .. } = std::mem::take(&mut self.host);
+        let Host { id, rate, disk, .. } = std::mem::take(&mut self.host);
         let may_be_armed = now >= self.bare_until
+            && !self.is_removed
             && matches!(self.file.phase, Phase::On | Phase::Releasing)
-            && seat_of(&self.file, server).is_some();
+            && seat_of(&self.file, id).is_some();
         let may_incus_run = !disk.as_ref().map_or(may_be_armed, |stored| stored.is_armed);
-        self.host = Host { server, rate, kernel_at: now, disk, may_incus_run, ..Host::default() };
+        self.host = Host { id, rate, kernel_at: now, disk, may_incus_run, ..Host::default() };
         (self.agent, self.on_at, self.frozen_until, self.stops_for) = (None, on_at, 0, None);
+    }
+
+    /// Lets the agent handle a message, if it has the key of that generation.
+    pub(super) fn handle(
+        &mut self,
+        now: u64,
+        (generation, from): (u64, Seat),
+        message: &Message,
+    ) -> Option<Message> {
+        let has_key = |agent: &&mut Agent| {
+            agent.stored().roster.generation == generation && agent.stored().seat.is_some()
+        };
+        self.agent.as_mut().filter(has_key)?.on_message(self.host.time(now), from, message, &mut self.host)
+    }
+
+    /// Handles a datagram, and sends the answer.
+    pub(super) fn receive(&mut self, now: u64, datagram: &Datagram) {
+        let (generation, seat) = (datagram.generation, datagram.from.map_or(LEADER, |(_, seat)| seat));
+        let reply = self.handle(now, (generation, seat), &datagram.message);
+        if let (Some(message), Some((to, _))) = (reply, datagram.from) {
+            let from = self.host.disk.as_ref().and_then(|stored| Some((self.host.id, stored.seat?)));
+            self.host.sent.push(Datagram { generation, from, to, message });
+        }
     }
 
     /// Does what the agent's program and systemd do in one turn of their loops.
     pub(super) fn tick(&mut self, now: u64) {
-        let (time, seat) = (self.host.time(now), seat_of(&self.file, self.host.server));
+        let (time, seat) = (self.host.time(now), seat_of(&self.file, self.host.id));
         self.host.is_disk_full = now < self.disk_full_until;
         if self.agent.is_none() && now >= self.dead_until.max(self.bare_until) {
             let found = Found {
@@ -109,11 +140,14 @@ impl Machine {
                 may_incus_run: self.host.may_incus_run,
                 is_opened_by_hand: self.host.is_opened_by_hand,
             };
-            self.agent = Agent::start(time, found, Some((&self.file, seat)), &mut self.host);
+            self.agent =
+                Agent::start(time, found, (!self.is_removed).then_some((&*self.file, seat)), &mut self.host);
         }
         let Some(agent) = self.agent.as_mut().filter(|_| now >= self.frozen_until) else { return };
         agent.set_hindrance((now < self.hindered_until).then_some("a device is not covered; remove it"));
-        if agent.stored().roster != *self.file {
+        if self.is_removed {
+            agent.on_missing_roster(&mut self.host);
+        } else if agent.stored().roster != *self.file {
             agent.on_roster(time, &self.file, seat, &mut self.host);
         }
         if let Some(opening) = self.opening {
@@ -147,9 +181,9 @@ impl apelora_lease::Host for Host {
     }
 
     fn send(&mut self, roster: &Roster, to: Seat, message: Message) {
-        let from = seat_of(roster, self.server).map(|seat| (self.server, seat));
+        let from = seat_of(roster, self.id).map(|seat| (self.id, seat));
         assert!(from.is_some(), "only a member sends");
-        self.sent.push(Datagram { generation: roster.generation, from, to: server_at(roster, to), message });
+        self.sent.push(Datagram { generation: roster.generation, from, to: machine_at(roster, to), message });
     }
 
     fn hold_valve(&mut self, _: &Roster, deadline: Time) -> bool {

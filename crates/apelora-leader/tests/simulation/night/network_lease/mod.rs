@@ -6,15 +6,18 @@ mod faults;
 mod host;
 mod people;
 mod random;
+mod replacement;
 mod roster_change;
 mod rules;
 mod truth;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use apelora_fencing::cluster_view::ClusterView;
 use apelora_fencing::network_lease::{NetworkLeaseInput, NetworkLeaseStatus};
+use apelora_fencing::status::MemberStatus;
 use apelora_fencing::{MemberName, Ticket};
 use apelora_lease::wire::LEADER;
 use apelora_lease::{Message, Orders, Phase, Roster, Round};
@@ -23,13 +26,14 @@ pub(super) use self::faults::{LeaseFault, inject};
 use self::host::{Datagram, Machine, RATES};
 use self::people::Opening;
 pub(super) use self::random::{honest, with_lies};
-use self::roster_change::{Change, server_at};
+pub(super) use self::replacement::Former;
+use self::roster_change::{Change, machine_at, server_at};
 pub(super) use self::rules::LeaseRules;
 use super::NEVER;
 use super::rng::Rng;
 use super::script::stop_workers_on;
 use super::server::Partition;
-use super::site::ms;
+use super::site::{REPLACEMENT, ms};
 use super::workers::{Action, Answer, Night};
 
 /// The time between two turns of the agents' loops. All times are in milliseconds.
@@ -43,6 +47,8 @@ const QUICK_ROUND: Range<u64> = 2..30;
 pub(crate) struct NetworkLease {
     rng: Rng,
     pub(crate) machines: Vec<Machine>,
+    /// The machines that were replaced, and still have power and their links. The key is their id.
+    former: BTreeMap<usize, Machine>,
     /// The roster in the shared configuration.
     pub(crate) shared: Arc<Roster>,
     /// The roster's file on each worker's host.
@@ -53,6 +59,8 @@ pub(crate) struct NetworkLease {
     late: Vec<(u64, Datagram)>,
     /// Whether the agents of a server that has lost only the cluster's network still hear each other.
     pub(crate) has_second_network: bool,
+    /// The servers whose agents answer at another address, but not at the one that Incus lists.
+    pub(crate) answers_elsewhere: Vec<usize>,
     /// The time until which a worker or a server does not know the proof.
     older_until: u64,
     /// How long every round takes, if that is fixed.
@@ -74,12 +82,14 @@ impl Night {
         self.guests.has_locks = false;
         self.network_lease = Some(Box::new(NetworkLease {
             machines,
+            former: BTreeMap::new(),
             worker_files: [Arc::clone(&shared), Arc::clone(&shared)],
             shared,
             change: Some(Change::new(all, false, self.now)),
             opening: None,
             late: Vec::new(),
             has_second_network: rng.once_in(2),
+            answers_elsewhere: Vec::new(),
             older_until: 0,
             round_time: None,
             rng,
@@ -109,10 +119,15 @@ impl Night {
 
     /// What the leader says about the lease of server `n`.
     pub(super) fn lease_status(&self, n: usize) -> Option<NetworkLeaseStatus> {
+        self.member_status(n)?.network_lease
+    }
+
+    /// What the leader says about server `n`.
+    pub(super) fn member_status(&self, n: usize) -> Option<MemberStatus> {
         let w = self.leader()?;
         let (worker, at) = (&self.workers[w], (self.boot(w), ms(self.now)));
         let name = &self.site.servers[n].name;
-        worker.status.member(at, worker.supervisor.as_ref()?, &worker.recovery, name)?.network_lease
+        worker.status.member(at, worker.supervisor.as_ref()?, &worker.recovery, name)
     }
 
     /// The members whose agents answer worker `w`; `None` if it has no roster in use.
@@ -208,6 +223,7 @@ impl NetworkLease {
             machine.tick(now);
             self.settle(night, n, &mut due);
         }
+        self.tick_former(night, &mut due);
         self.deliver(night, due);
         night.note_witnesses(self);
         for worker in &mut night.workers {
@@ -225,35 +241,17 @@ impl NetworkLease {
     /// Hands each datagram to its agent, and then the answers.
     fn deliver(&mut self, night: &mut Night, mut due: Vec<Datagram>) {
         while let Some(datagram) = due.pop() {
-            let (n, generation) = (datagram.to, datagram.generation);
-            if !self.listens(night, n) || !self.has_link(night, n) || night.now < self.machines[n].deaf_until
+            let n = datagram.to % REPLACEMENT;
+            if self.machines[n].host.id != datagram.to {
+                self.deliver_to_former(night, &datagram, &mut due);
+            } else if self.listens(night, n)
+                && self.has_link(night, n)
+                && night.now >= self.machines[n].deaf_until
             {
-                continue;
+                self.machines[n].receive(night.now, &datagram);
+                self.settle(night, n, &mut due);
             }
-            let seat = datagram.from.map_or(LEADER, |(_, seat)| seat);
-            let reply = self.handle(night.now, n, (generation, seat), &datagram.message);
-            let host = &mut self.machines[n].host;
-            if let (Some(message), Some((to, _))) = (reply, datagram.from) {
-                let from = host.disk.as_ref().and_then(|stored| Some((n, stored.seat?)));
-                host.sent.push(Datagram { generation, from, to, message });
-            }
-            self.settle(night, n, &mut due);
         }
-    }
-
-    /// Lets the agent of server `n` handle a message, if it has the key of that generation.
-    fn handle(
-        &mut self,
-        now: u64,
-        n: usize,
-        (generation, from): (u64, u8),
-        message: &Message,
-    ) -> Option<Message> {
-        let Machine { agent, host, .. } = &mut self.machines[n];
-        let has_key = |agent: &&mut apelora_lease::Agent| {
-            agent.stored().roster.generation == generation && agent.stored().seat.is_some()
-        };
-        agent.as_mut().filter(has_key)?.on_message(host.time(now), from, message, host)
     }
 
     /// Applies to server `n` what its agent has done. The datagrams that arrive at once go to `due`.
@@ -295,23 +293,39 @@ impl NetworkLease {
 
     /// Asks all agents of `roster`, as worker `w` or else as a command.
     fn ask(&mut self, night: &mut Night, w: Option<usize>, roster: &Roster, orders: &Orders) -> Round {
-        let (mut round, mut due) = (Round::new(roster), Vec::new());
+        let mut asked = roster.clone();
+        for &n in &self.answers_elsewhere {
+            asked.members[n].addresses.push([198, 51, 100, 1].into());
+        }
+        let (mut round, mut due) = (Round::new(&asked), Vec::new());
         for (seat, _) in roster.seats() {
             let (n, generation) = (server_at(roster, seat), roster.generation);
             let message = Message::Check(0, orders.for_seat(roster, seat));
+            if machine_at(roster, seat) != self.machines[n].host.id {
+                let former = self.former.get_mut(&machine_at(roster, seat));
+                if let Some(Message::Report(_, report)) =
+                    former.and_then(|it| it.handle(night.now, (generation, LEADER), &message))
+                {
+                    round.add(seat, report);
+                }
+                continue;
+            }
             if !self.answers(night, w, n) {
                 continue;
             }
             if self.is_unlucky(night, 150) {
                 let at = night.now + self.rng.range(1..9_000);
-                self.late.push((at, Datagram { generation, from: None, to: n, message }));
+                self.late
+                    .push((at, Datagram { generation, from: None, to: machine_at(roster, seat), message }));
                 continue;
             }
             if let Some(Message::Report(_, report)) =
-                self.handle(night.now, n, (generation, LEADER), &message)
+                self.machines[n].handle(night.now, (generation, LEADER), &message)
                 && !self.is_unlucky(night, 150)
             {
                 round.add(seat, report);
+                let unanswered = usize::from(self.answers_elsewhere.contains(&n));
+                round.answered.extend(&asked.members[usize::from(seat)].addresses[unanswered..]);
             }
             self.settle(night, n, &mut due);
         }

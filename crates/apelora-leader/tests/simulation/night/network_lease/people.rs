@@ -71,7 +71,9 @@ impl NetworkLease {
     fn knows_of_bar(&mut self, night: &mut Night, n: usize) -> bool {
         let kernel = self.machines[n].on_at.to_string();
         let stored = self.machines[n].host.disk.clone().filter(|it| it.kernel == kernel && it.is_armed);
-        let Some((seat, stored)) = stored.and_then(|it| Some((seat_of(&it.roster, n)?, it))) else {
+        let Some((seat, stored)) =
+            stored.and_then(|it| Some((seat_of(&it.roster, self.machines[n].host.id)?, it)))
+        else {
             return false;
         };
         let is_connected = self.has_link(night, n) && night.now >= self.machines[n].deaf_until;

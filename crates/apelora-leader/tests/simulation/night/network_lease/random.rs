@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use apelora_fencing::network_lease::ValveGap;
 
-use super::LeaseFault;
+use super::{Former, LeaseFault};
 use crate::night::chassis::Chassis;
 use crate::night::rng::Rng;
 use crate::night::script::{Fault, ScriptEvent};
@@ -83,7 +83,7 @@ fn add_lease(seed: u64, night: &mut Night, script: &mut Script) -> Rng {
 fn add_people(rng: &mut Rng, script: &mut Script, (at, victim): (u64, usize), servers: usize) {
     let mut add = |at, fault, n| script.push((at, ScriptEvent::Fault(fault, n)));
     let (later, other) = (at + rng.range(60_000..200_000), rng.index(servers));
-    match rng.range(0..8) {
+    match rng.range(0..11) {
         0 => {
             let back = later + rng.range(150_000..400_000);
             add(later, Fault::Lease(LeaseFault::Reinstalled(rng.pick(&[0, 30_000, END]))), victim);
@@ -117,6 +117,34 @@ fn add_people(rng: &mut Rng, script: &mut Script, (at, victim): (u64, usize), se
                     n,
                 );
             }
+        }
+        5 => {
+            add(
+                rng.range(30_000..later),
+                Fault::Lease(LeaseFault::HostRemoved(rng.range(1_000..END))),
+                other,
+            );
+        }
+        6 => {
+            let (replaced, former) =
+                (rng.range(30_000..later), [Former::PoweredOff, Former::Removed, Former::Unaware]);
+            let back = replaced + rng.range(150_000..400_000);
+            add(replaced, Fault::Lease(LeaseFault::Replaced(rng.pick(&former))), other);
+            add(back, Fault::Instances(InstanceFault::Create), other);
+            if rng.once_in(2) {
+                add(back, Fault::Lease(LeaseFault::SwitchedOn), other);
+            }
+            add(back + rng.range(30_000..150_000), Fault::Partition(Partition::ClusterAndWorkers), other);
+        }
+        7 => {
+            let (snapshot, n) = (rng.range(20_000..later), rng.pick(&[victim, other]));
+            let rolled_back = snapshot + rng.range(10_000..400_000);
+            add(snapshot, Fault::Lease(LeaseFault::Snapshot), n);
+            if rng.once_in(2) {
+                add(snapshot + 5_000, Fault::Shutdown { reboots: true }, n);
+            }
+            add(rolled_back, Fault::Lease(LeaseFault::RolledBack), n);
+            add(rolled_back + rng.range(100_000..400_000), Fault::Lease(LeaseFault::SwitchedOn), n);
         }
         _ => {}
     }
@@ -155,7 +183,10 @@ pub(crate) fn with_lies(seed: u64, verbose: bool) -> (Night, Script) {
 }
 
 /// Situations that must occur in both kinds of night.
-const GOALS: [&str; 16] = [
+const GOALS: [&str; 19] = [
+    "a host was removed",
+    "a server was replaced under its name",
+    "a system disk was rolled back",
     "a server was reinstalled",
     "a person opened a closed valve as advised",
     "cut-off",

@@ -1,6 +1,7 @@
 //! Plays the commands `network-lease enable` and `disable`. Their real decisions change the roster in two phases.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use apelora_lease::roster::{DEFAULT_PORT, Key, Member};
 use apelora_lease::{Orders, Phase, Roster, Seat};
 
 use super::NetworkLease;
-use crate::night::site::Site;
+use crate::night::site::{REPLACEMENT, Site, address};
 use crate::night::workers::Night;
 
 /// A command that runs.
@@ -31,11 +32,11 @@ impl Change {
     }
 }
 
-/// Returns a roster of `servers` that is on trial. A member's address tells its server.
+/// Returns a roster of `servers` that is on trial. A member's address tells its machine.
 pub(super) fn roster(site: &Site, generation: u64, servers: &[usize]) -> Roster {
     let member = |n: &usize| Member {
         name: site.servers[*n].name.to_string(),
-        addresses: vec![Ipv4Addr::new(10, 0, 2, *n as u8).into()],
+        addresses: vec![address(site.machine_id(*n))],
     };
     Roster {
         generation,
@@ -47,15 +48,22 @@ pub(super) fn roster(site: &Site, generation: u64, servers: &[usize]) -> Roster 
     }
 }
 
+/// The server whose name the seat has.
 pub(super) fn server_at(roster: &Roster, seat: Seat) -> usize {
+    machine_at(roster, seat) % REPLACEMENT
+}
+
+/// The id of the machine that holds the seat.
+pub(super) fn machine_at(roster: &Roster, seat: Seat) -> usize {
     let IpAddr::V4(address) = roster.members[usize::from(seat)].addresses[0] else {
         unreachable!("the site has IPv4")
     };
     address.octets()[3].into()
 }
 
-pub(super) fn seat_of(roster: &Roster, server: usize) -> Option<Seat> {
-    roster.seats().map(|(seat, _)| seat).find(|seat| server_at(roster, *seat) == server)
+/// The seat of the machine `id`.
+pub(super) fn seat_of(roster: &Roster, id: usize) -> Option<Seat> {
+    roster.seats().map(|(seat, _)| seat).find(|seat| machine_at(roster, *seat) == id)
 }
 
 /// Whether a proof is being made or used, or that cannot be read.
@@ -88,22 +96,31 @@ impl NetworkLease {
         self.change.get_or_insert(Change::new(servers, is_other, night.now));
     }
 
+    /// The members of the shared roster that were replaced by another machine.
+    fn former_members(&self, site: &Site) -> BTreeSet<String> {
+        let roster = &self.shared;
+        let is_former = |seat: Seat| machine_at(roster, seat) != site.machine_id(server_at(roster, seat));
+        roster.seats().filter(|(seat, _)| is_former(*seat)).map(|(_, member)| member.name.clone()).collect()
+    }
+
     fn look(&mut self, night: &mut Night, change: &Change) -> Facts {
         let shared = Arc::clone(&self.shared);
         let round = (shared.phase != Phase::Off).then(|| self.ask(night, None, &shared, &Orders::default()));
         let has_installed = |n: &usize| {
-            Arc::ptr_eq(&self.machines[*n].file, &shared) && night.site.servers[*n].answers(night.now)
+            Arc::ptr_eq(&self.machines[*n].file, &shared)
+                && !self.machines[*n].is_removed
+                && night.site.servers[*n].answers(night.now)
         };
         let installed = (0..self.machines.len()).filter(has_installed);
         let off = night.store.read(night.db_now()).members.into_iter().filter(|(_, row)| row.is_proven_off());
         Facts {
             present: round.map(|round| (Roster::clone(&shared), round)),
+            gone: self.former_members(&night.site),
             installed: installed.map(|n| night.site.servers[n].name.to_string()).collect(),
             off: off.map(|(name, _)| name.to_string()).collect(),
             recovery: is_in_recovery(night).then(String::new),
             has_asked: change.has_asked,
             waited: Duration::from_millis(night.now - change.since),
-            ..Facts::default()
         }
     }
 
@@ -112,7 +129,12 @@ impl NetworkLease {
         let wanted = match self.shared.phase {
             _ if change.servers.is_empty() => Wanted::Off,
             Phase::Trial => Wanted::Same,
-            _ if !change.is_other && self.shared.members.len() == change.servers.len() => Wanted::Same,
+            _ if !change.is_other
+                && self.shared.members.len() == change.servers.len()
+                && self.former_members(&night.site).is_empty() =>
+            {
+                Wanted::Same
+            }
             Phase::On | Phase::Releasing | Phase::Off => Wanted::Other,
         };
         match change::next(wanted, &self.look(night, &change)) {

@@ -114,7 +114,7 @@ impl Night {
         let witnesses: Vec<_> =
             (0..lease.machines.len()).filter(can_bar).filter_map(|n| Some((n, state(n)?))).collect();
         let is_witnessed = |n: usize| {
-            let (own, seat) = (state(n)?, usize::from(seat_of(roster, n)?));
+            let (own, seat) = (state(n)?, usize::from(seat_of(roster, lease.machines[n].host.id)?));
             let holds = |peer: &Stored| peer.peers[seat].is_timed && peer.peers[seat].boot == own.boot;
             let timed = witnesses.iter().filter(|(peer, stored)| *peer != n && holds(stored)).count();
             Some(2 * timed > roster.members.len() && self.site.servers[n].valve_closes_at.is_some())
@@ -150,11 +150,17 @@ impl Night {
         }
     }
 
-    pub(super) fn check_reboot(&mut self, n: usize, stored: &Stored) {
+    /// Checks that a machine of server `n` which reboots itself was barred.
+    pub(super) fn check_barred(&mut self, n: usize, stored: &Stored) {
         let now = self.now;
         self.log(|| format!("s{n:02} reboots itself"));
         let is_barred = self.lease_rules.bars.iter().any(|bar| bar.server == n && bar.boot >= stored.boot);
         self.invariants.check("REBOOT", is_barred, || format!("s{n:02} at {now}"));
+    }
+
+    pub(super) fn check_reboot(&mut self, n: usize, stored: &Stored) {
+        self.check_barred(n, stored);
+        let now = self.now;
         let is_untold = self.lease_rules.untold_at.get(&n).is_some_and(|at| now <= at + 2 * PASS_LIFETIME);
         self.invariants
             .check("REBOOT-LOCKED", is_untold || !self.is_kept_on(n), || format!("s{n:02} at {now}"));

@@ -57,6 +57,11 @@ impl NetworkLease {
         self.shared.phase != Phase::On || self.disk(n).is_some_and(|it| it.roster.phase != Phase::On)
     }
 
+    /// Whether a machine that was replaced is still armed.
+    pub(crate) fn has_former_with_valve(&self) -> bool {
+        self.former.values().any(|machine| machine.host.valve.is_some())
+    }
+
     /// Whether a peer has barred the newest boot of server `n` that it knows.
     pub(crate) fn is_barred(&self, n: usize) -> bool {
         let has_bar = |it: &Stored| it.barred_peers().any(|(seat, _)| server_at(&it.roster, seat) == n);
@@ -65,7 +70,9 @@ impl NetworkLease {
 
     /// Whether server `n` has an open valve, and the leader could have a majority bar it.
     pub(crate) fn is_armed(&self, night: &Night, n: usize) -> bool {
-        let (Some(own), Some(seat)) = (self.disk(n), seat_of(&self.shared, n)) else { return false };
+        let (Some(own), Some(seat)) = (self.disk(n), seat_of(&self.shared, self.machines[n].host.id)) else {
+            return false;
+        };
         let works = |n: usize| {
             self.talks(night, n)
                 && self.answers(night, night.leader(), n)

@@ -61,6 +61,16 @@ fn the_bar_of_a_former_installation_proves_nothing() {
 }
 
 #[test]
+fn bar_of_a_former_installation_is_no_power_off() {
+    play_armed(no_bmc, |it| {
+        it.reinstall(0);
+        it.fault(Fault::Partition(Partition::ClusterAndWorkers));
+        it.wait(100);
+        assert_eq!(it.0.member_status(VICTIM).unwrap().was_sent_power_off, Some(false));
+    });
+}
+
+#[test]
 fn a_life_that_no_leader_has_seen_shows_in_its_heartbeat() {
     play_armed(no_bmc, |it| {
         it.fault(Fault::NoWorker(200_000));

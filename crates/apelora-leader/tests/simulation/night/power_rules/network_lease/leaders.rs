@@ -131,3 +131,16 @@ fn a_port_may_be_late_after_an_outage_of_all_networks_or_of_the_clusters_alone()
         });
     }
 }
+
+#[test]
+fn agents_show_an_outage_that_is_too_short_for_the_member_lists() {
+    play_armed(no_bmc, |it| {
+        it.set_second_network(false);
+        it.wait(130);
+        (0..5).for_each(|n| it.fault_of(n, Fault::Partition(Partition::Everything)));
+        it.wait(14);
+        (0..5).filter(|n| *n != VICTIM).for_each(|n| it.fault_of(n, Fault::Reconnect));
+        it.during(110, |it| it.bars() == 0);
+        it.within(30, |it| it.bars() == 1);
+    });
+}

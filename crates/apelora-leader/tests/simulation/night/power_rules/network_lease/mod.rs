@@ -5,6 +5,7 @@ mod cut_off;
 mod later_life;
 mod leaders;
 mod release;
+mod replacement;
 mod second_witness;
 
 use std::cell::RefCell;
