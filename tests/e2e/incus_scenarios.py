@@ -91,7 +91,8 @@ def false_offline(site):
         # A kernel that refuses connections would show that the member is alive.
         site.cluster.script('cut', leader, 'all')
         site.cluster.script('kill', leader)
-        site.wait_for('recovered', leader, LONG)
+        # On SQLite, the election cannot be told from a network outage, so the member gets two minutes for its port.
+        site.wait_for('recovered', leader, LONG + 120)
     site.times(leader)
     wrong = [picture for picture in pictures.seen if any(picture[member] == 'Offline' for member in others)]
     site.say(f'{len(pictures.seen)} member lists were read meanwhile, {len(wrong)} of them call a healthy member Offline')

@@ -95,8 +95,8 @@ findings! {
         "A server is evacuated, or locked for work or a repair; `down` if an evacuated one has instances down.", "";
     LockedAndSilent, Down, Never, LOCK,
         "Instances wait for a server that was locked after it had failed, or for ten minutes for any locked server.",
-        "Ask who works there. If nobody does: `apelora member work stop MEMBER --switch-off`. Another person's lock \
-         also needs `--note TEXT`.";
+        "Ask who works there. If nobody does, and it is not booting: `apelora member work stop MEMBER --switch-off`. \
+         Another person's lock also needs `--note TEXT`.";
     EvacuatedAndSilent, AtRisk, Never, FIRST_LOOK, "An evacuated server without a lock does not answer.",
         "Look at it unless that is planned.";
     WorkOverdue, AtRisk, Never, LOCK, "A server's power lock is past its planned end.",
@@ -180,7 +180,7 @@ findings! {
     RosterChanging, AtRisk, Within(300), NETWORK_LEASE, "A change of the roster has not ended.",
         "If that was interrupted, run `apelora network-lease enable` or `apelora network-lease disable` again.";
     RosterUnusable, AtRisk, Within(60), NETWORK_LEASE, "The leader cannot read the roster.", "Mend the file on its host.";
-    RosterOutdated, AtRisk, Within(300), NETWORK_LEASE, "A server has joined, left or lost its state.",
+    RosterOutdated, AtRisk, Within(300), NETWORK_LEASE, "A server has joined, left or changed its address, or its state is lost or rolled back.",
         "Run `apelora network-lease enable` again.";
     NotJoined, AtRisk, Within(60), ADD_SERVER, "A server has not joined Apelora.", "Run `apelora host add MEMBER`.";
     HostBehind, AtRisk, Within(60), HOSTS, "A host does not use the newest shared configuration.",
@@ -206,7 +206,7 @@ findings! {
     RecentOutage, Protected, Never, None, "A cluster outage ended within the last 15 minutes.", "";
     InstancesAway, Protected, Never, None, "A server returned within the last week, and its instances have not.", "";
     NeedsBmc, Protected, Never, NETWORK_LEASE, "Only its BMC protects a server: its network lease would fail.", "";
-    SingleNetwork, Protected, Never, None, "The network lease has no second network.", "";
+    SingleNetwork, Protected, Never, None, "The network lease has no second network that is known to work.", "";
     Health, Protected, Never, None, "A BMC reports Warning or Critical.", "";
     UuidUnverified, Protected, Never, None, "Swapped BMCs would go unnoticed.", "";
     UptimeUnreadable, Protected, Never, None, "A reboot would go unnoticed. It also names LXD 5.0's limits.", "";

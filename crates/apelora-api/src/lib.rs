@@ -25,6 +25,7 @@ mod settings;
 mod state_history;
 mod status;
 mod switch;
+mod work;
 
 pub use apelora_fencing::OpenEnum;
 pub use apelora_fencing::stored_rows::VoidReason;
@@ -46,6 +47,7 @@ pub use settings::*;
 pub use state_history::*;
 pub use status::*;
 pub use switch::*;
+pub use work::*;
 
 #[cfg(test)]
 mod tests {

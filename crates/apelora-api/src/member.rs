@@ -116,6 +116,16 @@ impl Member {
         self.status.as_ref().map_or(!self.online, |status| *status == ListedStatus::Offline)
     }
 
+    /// Whether the member is fenced, offline or unreachable.
+    pub fn has_failed(&self) -> bool {
+        self.fenced || self.is_offline() || self.condition.state == MemberState::Silent
+    }
+
+    /// Whether a power-off or a bar is past the point at which a lock stops it.
+    pub fn is_fencing_sent(&self) -> bool {
+        self.in_progress.as_ref().is_some_and(|open| open.status == RecordStatus::Sent)
+    }
+
     /// Whether the cluster lists the member as Evacuated.
     pub fn is_evacuated(&self) -> bool {
         self.status == Some(ListedStatus::Moved(EvacuationStatus::Evacuated))
@@ -133,6 +143,9 @@ pub struct Condition {
     pub needs_person: bool,
     /// Whether Apelora will switch the member off, or cut it off, automatically.
     pub will_be_switched_off: bool,
+    /// Whether the member is unreachable and within its boot time, even if it is locked or evacuated. Absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_booting: bool,
     /// A code for the cause of the condition, such as what blocks the instance restarts.
     pub reason: Option<String>,
     /// The condition in one sentence.
@@ -379,8 +392,15 @@ impl From<&MapStatus> for BmcMapStatus {
 impl From<condition::Condition> for Condition {
     fn from(condition: condition::Condition) -> Self {
         let condition::Condition {
-            state, needs_person, will_be_switched_off, reason, sentence, brief, ..
+            state,
+            needs_person,
+            will_be_switched_off,
+            may_be_booting,
+            reason,
+            sentence,
+            brief,
+            ..
         } = condition;
-        Self { state, needs_person, will_be_switched_off, reason, sentence, brief }
+        Self { state, needs_person, will_be_switched_off, may_be_booting, reason, sentence, brief }
     }
 }

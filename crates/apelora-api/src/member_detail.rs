@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use crate::{Condition, FenceRecord, Leader, Member, MemberVerdict, OpenEnum};
+use crate::{Condition, FenceRecord, Leader, Member, MemberVerdict, OpenEnum, WorkSafety};
 
 /// A member with its proofs, fence records and instances.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -50,6 +50,9 @@ pub struct MemberDetail {
     pub first_attempt_at: Option<String>,
     /// The member's instances, and what happens to them if the member fails.
     pub instances: Vec<Instance>,
+    /// Whether the caller may begin planned maintenance of the member now. Absent from servers up to 0.3.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub work_safety: Option<WorkSafety>,
 }
 
 /// An entry of the BMC map. The user name for the BMC login is omitted.

@@ -3,9 +3,9 @@
 //! The routes are specified by the server's `/openapi.json`.
 
 use apelora_api::{
-    BootEnded, ConfirmOff, ConfirmedOff, Dismiss, Dismissed, EndBoot, Explanation, Instances, MemberDetail,
-    Members, RecordWorld, SetSwitch, Settings, ShutdownLock, Status, Switch, TakeShutdownLock, TrustAgain,
-    Trusted,
+    BootEnded, ConfirmOff, ConfirmedOff, Dismiss, Dismissed, EndBoot, Explanation, Instances, LockIfSafe,
+    MemberDetail, Members, RecordWorld, SetSwitch, Settings, ShutdownLock, Status, Switch, TakeShutdownLock,
+    TakenLock, TrustAgain, Trusted,
 };
 use apelora_http::Method;
 use serde::Serialize;
@@ -99,6 +99,14 @@ impl Client {
     /// Takes or renews the power lock of a member that shuts down cleanly. The lock ends by itself.
     pub async fn take_shutdown_lock(&self, member: &str) -> Result<ShutdownLock, ClientError> {
         self.post_action(member, "shutdown-lock", &TakeShutdownLock {}).await
+    }
+
+    /// Takes a power lock only if work on the member is safe, and no member is out of service.
+    ///
+    /// # Errors
+    /// Returns a [`ClientError`] if the request fails. The status is 409 if there are objections.
+    pub async fn lock_if_safe(&self, member: &str, lock: &LockIfSafe) -> Result<TakenLock, ClientError> {
+        self.post_action(member, "lock-if-safe", lock).await
     }
 
     /// Reads the input of the decision that opened a fence record.

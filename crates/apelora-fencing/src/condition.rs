@@ -79,6 +79,9 @@ pub struct Condition {
     /// Whether the member will be switched off automatically soon.
     #[serde(default)]
     pub will_be_switched_off: bool,
+    /// Whether the member is unreachable and within its boot time, even if it is locked or evacuated.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_booting: bool,
     /// The stable name of the reason: a reason code or an obstacle to the restarts.
     pub reason: Option<String>,
     /// The full explanation in one sentence, without the member's name and the final period.
@@ -102,6 +105,7 @@ impl Condition {
             state,
             needs_person: false,
             will_be_switched_off,
+            may_be_booting: false,
             reason: None,
             sentence,
             unlabelled: None,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use strum::IntoStaticStr;
 
 use crate::recovery::InstanceId;
-use crate::restart_plan::{Capacity, Instance, Targets};
+use crate::restart_plan::{Capacity, Instance, Scheduler, Targets, volume_groups};
 use crate::{MemberName, Product};
 
 /// One reading of the cluster, before or after the evacuation or the restore of a member.
@@ -167,6 +167,33 @@ impl Survey {
             .collect()
     }
 
+    /// Returns each group of the member's instances that share volumes, if the evacuation would move and start one of them.
+    ///
+    /// The cluster moves one instance at a time, and refuses its start while another member has a user of its volume.
+    pub fn tied_by_volumes(&self) -> Vec<Vec<&InstanceId>> {
+        let predictions = self.predict();
+        let here = self.instances.iter().filter(|(_, it)| it.location == self.member);
+        let (ids, instances): (Vec<_>, Vec<_>) =
+            here.filter_map(|(id, it)| Some((id, &it.settings.as_ref()?.instance))).unzip();
+        let starts_elsewhere = |id: &&InstanceId| {
+            predictions.get(*id).is_some_and(|it| it.fate != Fate::StayStopped && !it.targets.is_empty())
+        };
+        let mut groups: Vec<Vec<_>> = volume_groups(&instances)
+            .into_iter()
+            .map(|group| group.into_iter().map(|index| ids[index]).collect())
+            .collect();
+        groups.retain(|group| group.len() > 1 && group.iter().any(starts_elsewhere));
+        groups.iter_mut().for_each(|group| group.sort());
+        groups
+    }
+
+    /// Returns the instances that are on the member only in the `later` survey, each with its earlier location.
+    pub fn arrivals(&self, later: &Self) -> BTreeMap<InstanceId, MemberName> {
+        let has_arrived = |id| later.instances.get(id).is_some_and(|it: &Evacuee| it.location == self.member);
+        let moved = self.instances.iter().filter(|(id, it)| it.location != self.member && has_arrived(*id));
+        moved.map(|(id, it)| (id.clone(), it.location.clone())).collect()
+    }
+
     /// The ephemeral instances that a restore may delete, because it stops them for their way back.
     pub fn endangered_by_restore(&self) -> Vec<&InstanceId> {
         let is_endangered = |it: &Evacuee| {
@@ -205,6 +232,16 @@ impl Survey {
                 || it.settings.as_ref().is_some_and(|it| it.origin.as_ref() == Some(&self.member))
         })
     }
+}
+
+/// Returns how an evacuation by this `version` of the product reads a member's `scheduler.instance`.
+///
+/// It skips a member with the value `group`, except in Incus 7.0.2 and later 7.0 releases, and from 7.2 on.
+pub fn scheduler_for_evacuation(scheduler: Scheduler, product: Product, version: &str) -> Scheduler {
+    let numbers: Vec<u32> = version.split('.').map_while(|number| number.parse().ok()).collect();
+    let uses_groups =
+        product == Product::Incus && matches!(numbers[..], [7, 0, (2..), ..] | [7, (2..), ..] | [(8..), ..]);
+    if scheduler == Scheduler::Group && !uses_groups { Scheduler::Manual } else { scheduler }
 }
 
 /// Returns those of the `unwanted` members that the evacuation can do without: every instance keeps a target.

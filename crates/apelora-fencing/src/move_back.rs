@@ -118,8 +118,8 @@ pub enum MoveBackRefusal {
     StillProvenOff(MemberName),
     /// The member's node has maintenance entries.
     #[error(
-        "{0} is in maintenance ({1}): end that with `apelora member work stop {0}` or `apelora node maintenance remove`, \
-         and repeat this"
+        "{0} is in maintenance ({1}): end your own work with `apelora member work stop {0}`, ask the authors of other \
+         holds to release them (`apelora hold list`), and repeat this"
     )]
     Maintenance(MemberName, String),
     /// The uptime cannot be read.

@@ -15,6 +15,12 @@ pub const fn fencing_verb(member: &Member) -> &'static str {
     }
 }
 
+/// Names what Apelora is about to do to a failed `member`. A BMC whose latest reading has failed does not count.
+pub(crate) fn expected_fencing_verb(member: &Member) -> &'static str {
+    let has_bmc_failed = member.check.as_ref().is_some_and(|check| !check.good);
+    if has_bmc_failed && member.network_lease.is_some() { "cut off" } else { fencing_verb(member) }
+}
+
 /// Renders the effect of a lock. It mentions only the means that the server has.
 pub(crate) fn effect(member: &Member) -> Markup {
     let (has_bmc, lease) = (member.provider.is_some(), member.network_lease.as_ref());

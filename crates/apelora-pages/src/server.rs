@@ -1,8 +1,8 @@
 //! The page of one server.
 
 use apelora_api::{
-    Finding, FindingCode, Incident, Instances, Level, MaintenanceEntry, Member, MemberDetail, PastState,
-    PowerLock, Status,
+    Finding, FindingCode, Incident, Instances, Level, MaintenanceEntry, Member, MemberDetail, Objection,
+    ObjectionCode, PastState, PowerLock, Status,
 };
 use apelora_fencing::Way;
 use apelora_fencing::condition::MemberState;
@@ -93,7 +93,7 @@ pub fn server(viewer: &Viewer, page: &ServerPage<'_>, permissions: &ServerPermis
         @if permissions.end_boot && may_be_booting(member) { (end_boot_card(viewer, member)) }
         @if has_failed(status, member) { (failure_timeline::card(clock, detail, page.incidents, true)) }
         @if findings.iter().all(|finding| finding.code != FindingCode::MayRunTwice) { (verdict::away(status.product, server.into_iter(), true)) }
-        @if member.has_work_lock() { (planned_work_card(viewer, status, member, &permissions.holds)) }
+        @if member.has_work_lock() { (planned_work_card(viewer, status, detail, &permissions.holds)) }
         (instances::card(status, page.instances, &member.name))
         @if let Some((server, node)) = server.zip(member.node_uuid.as_ref()).filter(|_| detail.leader.sees_members()) {
             (server_summary::health_card(viewer, server, node, page.holds, &permissions.holds))
@@ -107,7 +107,7 @@ pub fn server(viewer: &Viewer, page: &ServerPage<'_>, permissions: &ServerPermis
         (network_lease::card(member, server))
         (incidents::card(clock, &member.name, page.incidents))
         (state_timeline::card(&detail.leader, page.past_states, page.span))
-        @if !member.has_work_lock() { (planned_work_card(viewer, status, member, &permissions.holds)) }
+        @if !member.has_work_lock() { (planned_work_card(viewer, status, detail, &permissions.holds)) }
         @if !detail.records.is_empty() {
             section #records.card {
                 @let others = Way::ALL.iter().filter(|way| way.provider().is_some());
@@ -315,10 +315,10 @@ fn end_boot_card(viewer: &Viewer, member: &Member) -> Markup {
 fn planned_work_card(
     viewer: &Viewer,
     status: &Status,
-    member: &Member,
+    detail: &MemberDetail,
     permissions: &HoldPermissions,
 ) -> Markup {
-    let clock = viewer.clock();
+    let (clock, member) = (viewer.clock(), &detail.member);
     // Each person has a lock of their own.
     let may_begin = member.work_locks().all(|lock| lock.asserted_by != viewer.name)
         && permissions.add.contains(&POWER_LOCK)
@@ -340,16 +340,35 @@ fn planned_work_card(
                     }
                 }
                 @if member.has_work_lock() {
+                    (work_safety(status, detail))
                     p #locked.quiet { (lock_text::effect(member)) }
                     (network_lease::work_advice(status, member))
                 }
-                @if may_begin { (start_work_form(viewer, member)) }
+                @if may_begin { (start_work_form(viewer, status, detail)) }
             }
         }
     }
 }
 
-fn start_work_form(viewer: &Viewer, member: &Member) -> Markup {
+/// Renders the result of the safety check. The card itself shows the server's locks, and the page its failure.
+fn work_safety(status: &Status, detail: &MemberDetail) -> Markup {
+    let Some(safety) = detail.work_safety.as_ref().filter(|_| !has_failed(status, &detail.member)) else {
+        return html! {};
+    };
+    let is_shown = |it: &&Objection| it.code != ObjectionCode::OtherLock && it.code != ObjectionCode::Failed;
+    html! {
+        div #work-safety {
+            @for objection in safety.objections.iter().filter(is_shown) {
+                p { (badge(Tone::Wrong, "Warning")) " " (prose(&objection.sentence)) }
+            }
+            @if safety.is_safe && is_alive(&detail.member) { p { "No other server is out of service, and no quorum depends on this one." } }
+            @for note in &safety.notes { p.quiet { (prose(note)) } }
+        }
+    }
+}
+
+fn start_work_form(viewer: &Viewer, status: &Status, detail: &MemberDetail) -> Markup {
+    let member = &detail.member;
     let refused = viewer.refused_form(FormAction::StartWork, None);
     let hours = refused.map_or("", |form| form.get("hours"));
     html! {
@@ -358,7 +377,8 @@ fn start_work_form(viewer: &Viewer, member: &Member) -> Markup {
             @if member.has_work_lock() {
                 p { "You get a lock of your own, which stays when the others end their work. Agree with them before you switch it." }
             } @else {
-                p { "Restart it, switch it off, unplug it: Apelora does not switch it off before you end the work." }
+                (work_safety(status, detail))
+                p { "Apelora does not power it off before you end the work." }
             }
             @if member.network_lease.is_some() {
                 p { "Before you unplug it, wait until this page says that you may pull its cables." }
@@ -391,6 +411,7 @@ fn start_work_form(viewer: &Viewer, member: &Member) -> Markup {
 /// Whether Apelora gives a silent member time to boot.
 fn may_be_booting(member: &Member) -> bool {
     match member.condition.state {
+        _ if member.condition.may_be_booting => true,
         MemberState::Booting => true,
         MemberState::Locked => is_only_shutting_down(member) && !is_alive(member),
         _ => false,
@@ -409,6 +430,9 @@ fn end_work_form(viewer: &Viewer, member: &Member, lock: &PowerLock) -> Markup {
             pre { code { "apelora member work stop " (shell_quote(&member.name)) } }
         };
     }
+    if member.condition.may_be_booting && is_switched_off_on_release(member) {
+        return html! { p { "It may be booting. Wait until it is online, and then end the work." } };
+    }
     let refused = viewer.refused_form(FormAction::EndWork, Some(&lock.entry_uuid));
     let is_foreign = lock.asserted_by != viewer.name;
     let would_switch_off = is_switched_off_on_release(member);
@@ -421,7 +445,9 @@ fn end_work_form(viewer: &Viewer, member: &Member, lock: &PowerLock) -> Markup {
             }
             @if would_switch_off {
                 @let when = if member.is_shutting_down() { "when its boot time has passed" } else { "at once, even while it boots" };
-                p { (member.name) " does not answer. Without the lock it can be " (fencing_verb(member)) " " (when) "." }
+                p {
+                    (member.name) " does not answer. Without the lock it can be " (fencing_verb(member)) " " (when) "."
+                }
                 label.tick {
                     input type="checkbox" name="switch_off" value="true" required;
                     "It has failed and nobody works on it: it may be " (fencing_verb(member)) "."

@@ -6,7 +6,7 @@ use apelora_fencing::guard::Guard;
 use apelora_fencing::reason::ReasonKind;
 use maud::{Markup, html};
 
-use crate::lock_text::fencing_verb;
+use crate::lock_text::expected_fencing_verb;
 use crate::member_state::is_alive;
 use crate::text::prose;
 use crate::time_format::PageTime;
@@ -68,7 +68,7 @@ fn outlook(member: &Member) -> Option<(String, &'static [Guard])> {
         ("It is locked, so it is not switched off.", &[PowerLock, Offline])
     } else if member.condition.will_be_switched_off {
         // The guard `offline` counts from the first listing as Offline, and the rest of the page from the last answer.
-        let note = format!("It is {} unless it comes back.", fencing_verb(member));
+        let note = format!("It is {} unless it comes back.", expected_fencing_verb(member));
         return Some((note, &[Offline, Mapping, BmcPause]));
     } else {
         return None;

@@ -98,6 +98,7 @@ pub(crate) fn health_card(
                         }
                         (submit(FormAction::Add, "", "Add a hardware hold"))
                     }
+                    p.quiet { (crate::hold_form::unset_hint()) }
                 }
             }
         }

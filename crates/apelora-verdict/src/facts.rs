@@ -171,6 +171,11 @@ impl<'a> Server<'a> {
         guards.any(|guard| guard.reason.as_ref().is_some_and(|reason| *reason == ReasonCode::NotMapped))
     }
 
+    /// Whether the latest reading of its BMC has failed.
+    pub(crate) fn has_failed_check(&self) -> bool {
+        self.status.and_then(|status| status.check.as_ref()).is_some_and(|check| check.reason.is_some())
+    }
+
     /// Whether the member is off, and a restart cannot go on without a person.
     pub(crate) fn is_stalled(&self) -> bool {
         let movable = || self.instances().iter().filter(|instance| instance.plan != PlanKind::Stay);

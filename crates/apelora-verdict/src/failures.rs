@@ -154,6 +154,9 @@ fn about_proven_off(
 /// Says what the lock of a silent server prevents, and what it does not.
 fn locked_and_silent(server: &Server<'_>, down: &Names, predicate: &str) -> Draft {
     let name = server.name;
+    if server.condition.may_be_booting {
+        return locked_and_booting(server, down, predicate);
+    }
     let or_bar = if server.network_lease.is_some() { " or cutting it off" } else { "" };
     let example = if server.lacks_bmc() { "" } else { ", as when its BMC reads Off" };
     let sentence = format!(
@@ -167,6 +170,18 @@ fn locked_and_silent(server: &Server<'_>, down: &Names, predicate: &str) -> Draf
     finding(Code::LockedAndSilent, sentence)
         .followed_by(after_shutdown)
         .needing_person_if(server.condition.needs_person)
+}
+
+/// Describes a locked server that is within its boot time. Ending its lock is no remedy.
+fn locked_and_booting(server: &Server<'_>, down: &Names, predicate: &str) -> Draft {
+    let (name, needs_person) = (server.name, server.condition.needs_person);
+    let sentence = format!(
+        "{name} {predicate}. It may be booting.{} If you see that it hangs: `apelora member end-boot {}`.",
+        down_meanwhile(down),
+        shell_quote(name)
+    );
+    let code = if needs_person { Code::LockedAndSilent } else { Code::Booting };
+    finding(code, sentence).at(Level::Down).needing_person_if(needs_person)
 }
 
 /// Advises the end of the lock only if a power-off or a bar may follow.

@@ -231,16 +231,23 @@ fn predicate(facts: &Facts<'_>, server: &Server<'_>) -> (&'static str, &'static 
         MemberState::Booting => ("may be booting", "may be booting"),
         MemberState::Unknown => ("is in an unknown state", "are in an unknown state"),
         _ if server.is_evacuated() => ("is evacuated and silent", "are evacuated and silent"),
+        _ if server.is_locked && condition.may_be_booting => {
+            ("is locked, and may be booting", "are locked, and may be booting")
+        }
         // The lock counts before the leader has seen it.
         _ if server.is_locked => ("is silent and locked", "are silent and locked"),
         state if state == MemberState::Locked || facts.is_late(server) => ("is silent", "are silent"),
         _ if condition.reason.as_deref() == Some(ReasonCode::StillRuns.as_str()) => {
             ("is Offline in the cluster, but still runs", "are Offline in the cluster, but still run")
         }
-        _ if condition.will_be_switched_off && server.lacks_bmc() => (
-            "is silent, and will be cut off unless it comes back",
-            "are silent, and will be cut off unless they come back",
-        ),
+        _ if condition.will_be_switched_off
+            && (server.lacks_bmc() || (has_lease && server.has_failed_check())) =>
+        {
+            (
+                "is silent, and will be cut off unless it comes back",
+                "are silent, and will be cut off unless they come back",
+            )
+        }
         _ if condition.will_be_switched_off && has_lease => (
             "is silent, and will be switched off or cut off unless it comes back",
             "are silent, and will be switched off or cut off unless they come back",

@@ -26,6 +26,7 @@ mod text;
 mod upkeep;
 mod valves;
 mod ways;
+mod work_safety;
 
 use apelora_api::{Activity, Brief, Instances, Level, OpenEnum, PlacedInstance, ServerStatus, Status};
 
@@ -33,6 +34,7 @@ pub use capacity::capacity;
 pub use facts::{CurrentPass, Facts, LeaderView, Server};
 pub use holds::verdict_on_holds;
 pub use upkeep::backup_age;
+pub use work_safety::{PlannedWork, Quorums, already_out_of_service};
 
 use crate::instances::Placed;
 use crate::protection::{Cause, Protection};

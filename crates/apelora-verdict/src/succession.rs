@@ -33,6 +33,34 @@ impl<'a> LocatedWorker<'a> {
     }
 }
 
+/// The servers of Apelora's own database.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct DatabaseNodes {
+    /// The hosts that are known to run one.
+    pub(crate) hosts: BTreeSet<String>,
+    /// How many there should be.
+    pub(crate) total: usize,
+    /// How many have the data now.
+    pub(crate) usable: usize,
+}
+
+impl DatabaseNodes {
+    pub(crate) fn of(facts: &Facts<'_>, workers: &[LocatedWorker<'_>]) -> Self {
+        let copies = workers.iter().map(|worker| worker.report.database_copies).min().unwrap_or_default();
+        // Each donor serves a node that has no data yet.
+        let usable = copies.saturating_sub(workers.iter().filter(|it| it.report.is_database_donor).count());
+        let hosts = workers.iter().flat_map(|worker| &worker.database_hosts).map(ToString::to_string);
+        let mut nodes = Self { hosts: hosts.collect(), total: copies, usable };
+        if let Some((shared, reporting)) = facts.shared.zip(reporting_galera_hosts(facts)) {
+            let configured = shared.head.hosts.iter().filter(|(_, host)| host.role == Role::Worker);
+            nodes.hosts.extend(configured.clone().map(|(name, _)| name.clone()));
+            nodes.total = copies.max(configured.count());
+            nodes.usable = usable.min(reporting.len());
+        }
+        nodes
+    }
+}
+
 /// Returns the instances that a worker may run in: the one with its MAC address, or else those with its host name.
 pub(crate) fn own_instances<'p, 'a>(report: &WorkerReport, placed: &'p [Placed<'a>]) -> Vec<&'p Placed<'a>> {
     if report.host.member.is_some() {

@@ -8,6 +8,7 @@ mod lxd;
 mod network_lease;
 mod quorum;
 mod upkeep;
+mod work_safety;
 
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::{Condition, MemberState};
@@ -57,6 +58,7 @@ fn condition(state: MemberState, needs_person: bool) -> Option<Condition> {
         state,
         needs_person,
         will_be_switched_off: false,
+        may_be_booting: false,
         reason: None,
         sentence,
         unlabelled: None,
@@ -736,7 +738,8 @@ fn a_standby_that_cannot_verify_the_certificate_is_no_successor() {
 
 #[test]
 fn every_row_of_the_table_is_raised() {
-    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src")).unwrap();
+    let directories = ["src", "src/protection"].map(|name| format!("{}/{name}", env!("CARGO_MANIFEST_DIR")));
+    let files = directories.iter().flat_map(|directory| std::fs::read_dir(directory).unwrap());
     let source: String =
         files.filter_map(|file| std::fs::read_to_string(file.unwrap().path()).ok()).collect();
     for code in apelora_api::FindingCode::ALL {

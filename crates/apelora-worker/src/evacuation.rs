@@ -13,7 +13,7 @@ use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
 use apelora_fencing::evacuation::Survey;
 use apelora_http::Endpoint;
 use apelora_incus::{Client, IncusError, Member, OperationOutcome, RefusalKind, View};
-use futures_util::future::{BoxFuture, FutureExt as _, select_ok};
+use futures_util::future::{BoxFuture, FutureExt as _, join_all, select_ok};
 use tokio::time::Instant;
 
 use crate::config::{ClusterAccess, IncusConfig, WorkerError};
@@ -154,7 +154,7 @@ pub fn survey<'a>(
 /// Targets that another evacuation has closed stay so for as long, even if that one ends first.
 ///
 /// # Errors
-/// Fails at the first target that the cluster does not change.
+/// Fails if the cluster does not change a target. The others are changed all the same.
 pub fn close_targets<'a>(
     incus: &'a IncusConfig,
     member: &'a MemberName,
@@ -165,33 +165,62 @@ pub fn close_targets<'a>(
             read_members(&incus.access()?, Instant::now() + VIEW_TIMEOUT).await?;
         let is_avoided =
             |it: &&Member| !it.closed_for.is_empty() || targets.contains(&MemberName::from(it.name.as_str()));
+        let mut result = Ok(());
         for target in members.iter().filter(is_avoided) {
             #[expect(
                 clippy::disallowed_methods,
                 reason = "a person asked for the evacuation; this is the one place"
             )]
-            client.close_target(&target.name, member.as_str(), Instant::now() + ACCEPT_TIMEOUT).await?;
+            let closed =
+                client.close_target(&target.name, member.as_str(), Instant::now() + ACCEPT_TIMEOUT).await;
+            result = result.and(closed);
         }
-        Ok(())
+        Ok(result?)
     })
 }
 
 /// Checks that no evacuation or restore of `member` runs, and then undoes [`close_targets`], whoever called that.
+///
+/// Returns the targets that stay closed, each with the cluster's error.
 ///
 /// # Errors
 /// Fails with [`EvacuationError::Busy`] if one runs, and if the cluster cannot be asked.
 pub fn settle<'a>(
     incus: &'a IncusConfig,
     member: &'a MemberName,
-) -> BoxFuture<'a, Result<(), EvacuationError>> {
+) -> BoxFuture<'a, Result<Vec<(String, IncusError)>, EvacuationError>> {
     Box::pin(async move {
         let (client, View { members, .. }) =
             read_members(&incus.access()?, Instant::now() + VIEW_TIMEOUT).await?;
         check_idle(&client, member, &find(&members, member)?.status).await?;
+        let mut failures = Vec::new();
         for closed in
             members.iter().filter(|other| other.closed_for.iter().any(|name| name == member.as_str()))
         {
-            client.reopen_target(&closed.name, member.as_str(), Instant::now() + ACCEPT_TIMEOUT).await?;
+            let reopened =
+                client.reopen_target(&closed.name, member.as_str(), Instant::now() + ACCEPT_TIMEOUT).await;
+            failures.extend(reopened.err().map(|error| (closed.name.clone(), error)));
+        }
+        Ok(failures)
+    })
+}
+
+/// Checks that every member answers, and that none is being evacuated or restored.
+///
+/// The cluster may list a member as Online during a restore, and does so for some time after a failure.
+///
+/// # Errors
+/// Fails with [`EvacuationError::Silent`] or [`EvacuationError::Busy`], and if the cluster cannot be asked.
+pub fn check_all_ready(incus: &IncusConfig) -> BoxFuture<'_, Result<(), EvacuationError>> {
+    Box::pin(async move {
+        let access = incus.access()?;
+        let (client, view) = read_members(&access, Instant::now() + VIEW_TIMEOUT).await?;
+        let probes = join_all(view.members.iter().map(|member| answers(&access, &client, member))).await;
+        if let Some((member, _)) = view.members.iter().zip(probes).find(|(_, has_answered)| !has_answered) {
+            return Err(EvacuationError::Silent(member.name.as_str().into()));
+        }
+        for member in &view.members {
+            check_idle(&client, &member.name.as_str().into(), &member.status).await?;
         }
         Ok(())
     })

@@ -22,6 +22,7 @@ mod cluster_view;
 mod config;
 pub mod enrolment;
 pub mod evacuation;
+mod exclusive_volumes;
 mod hardware_health;
 mod health;
 mod instance_groups;

@@ -139,3 +139,46 @@ fn a_restore_endangers_only_the_ephemeral_instances_that_it_moves() {
             && on("s3", "s3").endangered_by_restore().is_empty()
     );
 }
+
+#[test]
+fn shared_volume_matters_if_one_of_its_users_would_start_elsewhere() {
+    let keep = |it: &mut EvacueeSettings| it.mode = Some("stop".to_owned());
+    type Change = fn(&mut EvacueeSettings);
+    let cases: [(Change, Change, bool); 6] = [
+        (|_| {}, |_| {}, true),
+        (|_| {}, stop, true),
+        (|_| {}, keep, true),
+        (keep, keep, false),
+        (stop, stop, false),
+        (|_| {}, |it| it.instance.volumes = vec!["other".to_owned()], false),
+    ];
+    for (number, (first, second, is_tied)) in cases.into_iter().enumerate() {
+        let [mut survey, mut other] = [first, second].map(|change| {
+            survey(|it| {
+                it.instance.volumes = vec!["uploads".to_owned()];
+                change(it);
+            })
+        });
+        let worker = InstanceId::new("shop", "worker");
+        survey.instances.insert(worker.clone(), other.instances.remove(&web()).unwrap());
+        assert_eq!(
+            survey.tied_by_volumes(),
+            Vec::from_iter(is_tied.then_some([&web(), &worker])),
+            "{number}"
+        );
+    }
+}
+
+#[test]
+fn only_some_versions_evacuate_to_a_member_that_takes_only_groups() {
+    for (product, versions, expected) in [
+        (Product::Incus, "6.0.4 6.23 7.0 7.0.0 7.0.1 7.1 unknown", Scheduler::Manual),
+        (Product::Incus, "7.0.2 7.0.10 7.2 7.5.1 7.10 8.0", Scheduler::Group),
+        (Product::Lxd, "5.21.3 6.9 7.2", Scheduler::Manual),
+    ] {
+        for version in versions.split(' ') {
+            assert_eq!(scheduler_for_evacuation(Scheduler::Group, product, version), expected, "{version}");
+            assert_eq!(scheduler_for_evacuation(Scheduler::All, product, version), Scheduler::All);
+        }
+    }
+}

@@ -319,7 +319,8 @@ impl ClusterState {
                 progress = Some(format!("Stopping {:?} in project {:?}", name.name, name.project));
             }
             let Some(instance) = self.instance(&name) else { continue };
-            let stays = match instance.plan.evacuate.as_deref() {
+            let mode = instance.plan.config.get("cluster.evacuate").or(instance.plan.evacuate.as_ref());
+            let stays = match mode.map(String::as_str) {
                 None | Some("auto") => instance.plan.local_device,
                 Some(mode) => mode.contains("stop"),
             };

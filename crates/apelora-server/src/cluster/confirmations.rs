@@ -240,7 +240,7 @@ fn string_field<'a>(body: &'a Map<String, Value>, name: &str) -> Result<&'a str,
 }
 
 /// Returns a boolean field. The default is false.
-fn bool_field(body: &Map<String, Value>, name: &str) -> Result<bool, ApiError> {
+pub(super) fn bool_field(body: &Map<String, Value>, name: &str) -> Result<bool, ApiError> {
     match body.get(name) {
         None => Ok(false),
         Some(Value::Bool(value)) => Ok(*value),

@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use super::extractors::{AllowedRequest, Json, member_name};
 use super::snapshot::{ClusterSnapshot, secs};
-use super::{condition, fence_records};
+use super::{condition, fence_records, work};
 use crate::app::{App, binding_remedy, store_error};
 use crate::error::ApiError;
 
@@ -35,11 +35,10 @@ const RECENT_LIMIT: u32 = 5;
 pub(super) async fn list(call: AllowedRequest) -> Result<Json<Members>, ApiError> {
     call.request.query().deny_unknown(&[])?;
     let snapshot = call.app.snapshot().await?;
-    let status = snapshot.status();
     Ok(Json(Members {
         leader: snapshot.leader(),
         map: snapshot.report().map(|report| BmcMapStatus::from(&report.map)),
-        members: snapshot.member_names().iter().map(|name| member(&snapshot, &status, name)).collect(),
+        members: all(&snapshot),
     }))
 }
 
@@ -84,7 +83,8 @@ pub(super) async fn show(
 ) -> Result<Json<MemberDetail>, ApiError> {
     call.request.query().deny_unknown(&[])?;
     let (snapshot, name) = find(&call.app, &name).await?;
-    member_detail(&call.app, &snapshot, &name).await.map(Json)
+    let detail = member_detail(&call.app, &snapshot, &name).await?;
+    Ok(Json(MemberDetail { work_safety: work::safety(&snapshot, &name, &call.caller.user), ..detail }))
 }
 
 /// Shows the latest decision about a member with its complete input.
@@ -130,6 +130,11 @@ pub(super) fn similar_name<'a>(
 ) -> Option<&'a MemberName> {
     let host = |name: &MemberName| name.as_str().split('.').next().unwrap_or_default().to_lowercase();
     names.into_iter().find(|known| host(known) == host(typed))
+}
+
+pub(super) fn all(snapshot: &ClusterSnapshot) -> Vec<Member> {
+    let status = snapshot.status();
+    snapshot.member_names().iter().map(|name| member(snapshot, &status, name)).collect()
 }
 
 fn member(snapshot: &ClusterSnapshot, status: &Status, name: &MemberName) -> Member {
@@ -282,6 +287,7 @@ async fn member_detail(
         records,
         first_attempt_at: first_attempt.map(|record| format_iso(record.intent_at)),
         instances: instances(snapshot, name, &recoveries, &inventory),
+        work_safety: None,
     })
 }
 

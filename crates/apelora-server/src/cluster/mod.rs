@@ -24,6 +24,7 @@ mod snapshot;
 mod status;
 mod switch;
 mod targets;
+mod work;
 
 pub(crate) use maintenance::list_for_page;
 pub(crate) use metrics::ClusterGauges;

@@ -15,7 +15,7 @@ use utoipa_axum::routes;
 use super::extractors::RouteAccess;
 use super::{
     audit, availability, confirmations, fence_records, gate, incidents, maintenance, members, past_states,
-    settings, status, switch, targets,
+    settings, status, switch, targets, work,
 };
 use crate::app::App;
 use crate::auth::Caller;
@@ -46,6 +46,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<App>> {
         .add(authorise::MEMBER_END_BOOT, routes!(confirmations::end_boot))
         .add(authorise::MEMBER_DISMISS, routes!(confirmations::dismiss))
         .add(authorise::MEMBER_SHUTDOWN_LOCK, routes!(confirmations::take_shutdown_lock))
+        .add(RouteRules::CheckedByHandler(authorise::ENTRY_ADD), routes!(work::lock_if_safe))
         .add(authorise::MEMBER_GET, routes!(fence_records::list))
         .add(authorise::MEMBER_GET, routes!(fence_records::show))
         .add(authorise::MEMBER_GET, routes!(fence_records::world))

@@ -47,6 +47,8 @@ fn test_call(cloud: &Cloud, method: &str, operation: &str) -> TestCall {
         "TestTarget" => changes(json!({}), &["notify.target.tested"]),
         // This operation is always refused, but only after the policy check.
         "ChangeState" => TestCall { body: json!({"target": "power on"}), actions: &[] },
+        // A member has failed, so this is refused after the policy check too. The module `work` tests its audit row.
+        "LockMemberIfSafe" => TestCall { body: json!({"reason": "r"}), actions: &[] },
         "CreateNode" => {
             changes(json!({"driver": "fake-hardware", "maintenance": true}), &["maintenance.asserted"])
         }
@@ -202,7 +204,11 @@ async fn every_endpoint_is_governed_refuses_and_leaves_its_trace() {
 
         // An operator may make the call, and any change is audited.
         let answer = cloud.send(&[("X-Auth-Token", &operator)], method, &path, body).await;
-        let fits = if operation == "ChangeState" { answer.status == 400 } else { answer.status < 300 };
+        let fits = match operation.as_str() {
+            "ChangeState" => answer.status == 400,
+            "LockMemberIfSafe" => answer.status == 409,
+            _ => answer.status < 300,
+        };
         assert!(fits, "{at}: {} {}", answer.status, answer.body);
         let after = audit_actions(&cloud).await;
         let new: Vec<_> = after[before.len()..].iter().map(String::as_str).collect();
@@ -210,7 +216,7 @@ async fn every_endpoint_is_governed_refuses_and_leaves_its_trace() {
         assert!(
             method == "GET"
                 || !actions.is_empty()
-                || ["ChangeState", "CheckChange"].contains(&operation.as_str()),
+                || ["ChangeState", "CheckChange", "LockMemberIfSafe"].contains(&operation.as_str()),
             "{at} changes nothing?"
         );
     }

@@ -79,6 +79,7 @@ on_every_engine!(
         let released = json!({
             "valve": "released", "is_released": true, "unarmed": "nothing_to_restart", "clause": "why", "unheard": ["s3"],
             "reboots_within_secs": null, "is_reboot_postponed": false, "needs_locked_peers": true, "has_one_network": true,
+            "unanswered_addresses": ["10.0.1.1"], "former_members": ["s5"], "is_rolled_back": true,
         });
         let mut document = report(&ONE_OFFLINE);
         document.members[0].network_lease = serde_json::from_value(released.clone()).unwrap();

@@ -180,7 +180,9 @@ async fn every_blocking_entry_is_named_in_order() {
     people.lease_to(Some(LESSEE_B)).await;
     people.add(&people.lessee_b, "operator_hold").await.expect(201);
     let refused = people.cloud.call(&people.lessee_b, "DELETE", PATH, None).await.expect(403).fault();
-    let parts: Vec<_> = refused.split("; ").collect();
+    let (blocking, kept) = refused.split_once(". Nothing was released, ").unwrap();
+    assert!(kept.starts_with("so the node also keeps the legacy entry "), "{refused}");
+    let parts: Vec<_> = blocking.split("; ").collect();
     assert_eq!(parts.len(), 3, "{refused}");
     assert!(
         parts[0].contains(id(&system)) && parts[0].ends_with("not permitted at lessee scope"),

@@ -93,3 +93,25 @@ fn no_power_off_is_advised_through_a_dead_bmc() {
         assert_eq!(text.contains("--switch-off"), may_be_barred, "{text}");
     }
 }
+
+#[test]
+fn locked_server_that_boots_is_never_offered_a_power_off() {
+    for (needs_person, code) in [(false, "booting"), (true, "locked_and_silent")] {
+        let mut cluster = locked_after_failure(MemberState::Locked, Some(instance("web", "s2")));
+        let booting =
+            condition(MemberState::Locked, needs_person).map(|it| Condition { may_be_booting: true, ..it });
+        cluster.member("s2").status.condition = booting;
+        let status = cluster.judge(None, verdict);
+        assert!(
+            status.headline.starts_with("s2 is locked, and may be booting. web is down."),
+            "{}",
+            status.headline
+        );
+        assert_eq!(status.findings[0].code, code);
+        assert!(
+            status.findings.iter().all(|it| !it.sentence.contains("--switch-off")),
+            "{:?}",
+            status.findings
+        );
+    }
+}

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
-use apelora_fencing::evacuation::{Evacuee, EvacueeSettings, Mobility, Survey};
+use apelora_fencing::evacuation::{Evacuee, EvacueeSettings, Mobility, Survey, scheduler_for_evacuation};
 use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::restart_plan::{self, Capacity, GroupRule, MemberCapacity, PlacementGroup, Scheduler};
 use apelora_incus::{Client, Device, Instance, InstanceConfig, Member, ServerInfo, View};
@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::{EvacuationError, INSTANCES_TIMEOUT};
 use crate::background_read::slow_read_deadline;
 use crate::cluster_view::product;
+use crate::exclusive_volumes;
 use crate::instance_groups;
 use crate::restricted::or_hidden;
 
@@ -30,6 +31,9 @@ pub(super) async fn survey(client: &Client, view: &View, member: &Member) -> Res
         }
     }
     let mut devices = DeviceReader { client, server: &view.server, answers: BTreeMap::new() };
+    let projects = or_hidden(client.projects(slow_read_deadline()).await)?;
+    let own: Vec<_> = list.instances.iter().filter(|it| it.location == member.name).cloned().collect();
+    let mut volumes = exclusive_volumes::read(client, view.server.is_lxd, &projects, &own).await?;
     let mut instances = BTreeMap::new();
     for instance in &list.instances {
         let mobility = match &instance.config {
@@ -38,10 +42,10 @@ pub(super) async fn survey(client: &Client, view: &View, member: &Member) -> Res
             }
             _ => Mobility::Unknown,
         };
-        instances
-            .insert(InstanceId::new(&instance.project, &instance.name), evacuee(instance, mobility, &groups));
+        let id = InstanceId::new(&instance.project, &instance.name);
+        let volumes = volumes.remove(&id).unwrap_or_default();
+        instances.insert(id, evacuee(instance, mobility, volumes, &groups));
     }
-    let projects = or_hidden(client.projects(slow_read_deadline()).await)?;
     let is_target = |other: &&Member| {
         other.name != member.name
             && other.closed_for.iter().all(|name| *name == member.name)
@@ -53,7 +57,7 @@ pub(super) async fn survey(client: &Client, view: &View, member: &Member) -> Res
         is_evacuated: ListedStatus::from_name(&member.status)
             == ListedStatus::Moved(EvacuationStatus::Evacuated),
         others: Capacity {
-            members: view.members.iter().filter(is_target).map(capacity).collect(),
+            members: view.members.iter().filter(is_target).map(|it| capacity(it, &view.server)).collect(),
             project_groups: projects
                 .into_iter()
                 .filter_map(|it| Some((it.name, it.allowed_groups?)))
@@ -65,13 +69,14 @@ pub(super) async fn survey(client: &Client, view: &View, member: &Member) -> Res
 }
 
 /// Describes a member as the cluster's scheduler sees it, which knows neither holds nor free memory.
-fn capacity(member: &Member) -> MemberCapacity {
+fn capacity(member: &Member, server: &ServerInfo) -> MemberCapacity {
+    let scheduler = Scheduler::from_setting(member.scheduler.as_deref());
     MemberCapacity {
         member: member.name.as_str().into(),
         in_maintenance: false,
         architectures: member.supported_architectures(),
         groups: member.groups.clone(),
-        scheduler: Scheduler::from_setting(member.scheduler.as_deref()),
+        scheduler: scheduler_for_evacuation(scheduler, product(server), &server.version),
         free: None,
         health: None,
     }
@@ -80,6 +85,7 @@ fn capacity(member: &Member) -> MemberCapacity {
 fn evacuee(
     instance: &Instance,
     mobility: Mobility,
+    volumes: Vec<String>,
     groups: &BTreeMap<(String, String), PlacementGroup>,
 ) -> Evacuee {
     let location = MemberName::from(instance.location.as_str());
@@ -89,6 +95,7 @@ fn evacuee(
             autostart: config.autostart.as_bool(),
             was_running: config.was_running(),
             group: config.cluster_group.clone(),
+            volumes,
             placement_group: config
                 .placement_group
                 .clone()

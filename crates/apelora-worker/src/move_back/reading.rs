@@ -1,6 +1,6 @@
 //! Reads the cluster, and converts the answers into the input of the plan.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apelora_fencing::Product;
@@ -9,16 +9,15 @@ use apelora_fencing::move_back::{
 };
 use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::restart_plan::PlacementGroup;
-use apelora_incus::{IncusError, Instance, InstanceConfig, Pool, Project};
+use apelora_incus::{IncusError, Instance, InstanceConfig, Project};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::{MoveBack, MoveBackError, read_deadline};
 use crate::background_read::slow_read_deadline;
 use crate::cluster_view::product;
-use crate::instance_groups;
-use crate::iso_volumes::{AttachedVolume, possible_isos};
 use crate::restricted::or_hidden;
+use crate::{exclusive_volumes, instance_groups};
 
 /// Time limit for listing all instances. Listing takes 30 s or more while another member is down.
 const INSTANCES_TIMEOUT: Duration = Duration::from_secs(45);
@@ -62,20 +61,7 @@ impl MoveBack {
         let client = self.client();
         let instances = client.instances(Instant::now() + INSTANCES_TIMEOUT).await?.instances;
         let projects = or_hidden(client.projects(read_deadline()).await)?;
-        let mut pools = Vec::new();
-        // A project sees only the pools that it may use.
-        for project in
-            instances.iter().filter(|i| has_volumes(i)).map(|i| &i.project).collect::<BTreeSet<_>>()
-        {
-            pools.extend(or_hidden(client.pools(Some(project), read_deadline()).await)?);
-        }
-        let mut isos = BTreeSet::new();
-        let volumes = possible_isos(&instances, &Vec::from_iter(&pools));
-        for volume in volumes {
-            if volume.is_iso(client, read_deadline()).await? {
-                isos.insert(volume);
-            }
-        }
+        let volumes = exclusive_volumes::read(client, !product.is_incus(), &projects, &instances).await?;
         let mut groups = BTreeMap::new();
         for (project, name) in instance_groups::placement_groups(&instances) {
             let rule = instance_groups::read_rule(client, &project, &name).await?;
@@ -83,16 +69,16 @@ impl MoveBack {
         }
         let convert = |instance: &Instance| {
             let project = projects.iter().find(|project| project.name == instance.project);
-            let settings = instance
-                .config
-                .as_ref()
-                .map(|config| settings(instance, config, project, (product, &pools), &isos, &groups));
+            let id = InstanceId::new(&instance.project, &instance.name);
+            let volumes = volumes.get(&id).map_or(&[][..], Vec::as_slice);
+            let settings =
+                instance.config.as_ref().map(|config| settings(instance, config, project, volumes, &groups));
             let current = CurrentInstance {
                 location: instance.location.as_str().into(),
                 running: is_running(instance),
                 settings: settings.ok_or_else(|| instance.problem.clone().unwrap_or_default()),
             };
-            (InstanceId::new(&instance.project, &instance.name), current)
+            (id, current)
         };
         Ok(instances.iter().map(convert).collect())
     }
@@ -107,25 +93,14 @@ pub(super) fn is_running(instance: &Instance) -> Option<bool> {
     }
 }
 
-fn has_volumes(instance: &Instance) -> bool {
-    instance.config.as_ref().is_some_and(InstanceConfig::has_custom_volumes)
-}
-
-/// Converts an instance's settings. An unknown project or pool is assumed to share and bind its volumes.
+/// Converts an instance's settings.
 fn settings(
     instance: &Instance,
     config: &InstanceConfig,
     project: Option<&Project>,
-    (product, pools): (Product, &[Pool]),
-    isos: &BTreeSet<AttachedVolume>,
+    volumes: &[String],
     placement_groups: &BTreeMap<(String, String), PlacementGroup>,
 ) -> MoveSettings {
-    let is_iso =
-        |pool: &str, volume: &str| isos.contains(&AttachedVolume::new(&instance.project, pool, volume));
-    let pool = |name: &str| pools.iter().find(|pool| pool.name == name);
-    let volumes = config.exclusive_volumes(!product.is_incus(), pool, is_iso);
-    let owner =
-        project.filter(|project| !project.shares_default_volumes).map_or("default", |p| p.name.as_str());
     MoveSettings {
         live_migration: instance.kind == "virtual-machine" && config.migration_stateful,
         ephemeral: config.ephemeral,
@@ -139,6 +114,6 @@ fn settings(
             .clone()
             .and_then(|name| placement_groups.get(&(instance.project.clone(), name)).cloned()),
         allowed_groups: project.and_then(|project| project.allowed_groups.clone()),
-        volumes: volumes.into_iter().map(|(pool, volume)| format!("{owner}/{pool}/{volume}")).collect(),
+        volumes: volumes.iter().cloned().collect(),
     }
 }

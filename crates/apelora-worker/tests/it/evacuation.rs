@@ -10,8 +10,8 @@ use apelora_lab::incus::{InstancePlan, PlacementRule};
 use apelora_lab::site::{Site, SitePlan};
 use apelora_worker::IncusConfig;
 use apelora_worker::evacuation::{
-    Evacuation, EvacuationError, EvacuationOutcome, check_before_lock, close_targets, evacuate, settle,
-    survey,
+    Evacuation, EvacuationError, EvacuationOutcome, check_all_ready, check_before_lock, close_targets,
+    evacuate, settle, survey,
 };
 use tokio::time::Instant;
 
@@ -172,14 +172,17 @@ async fn devices_are_judged_as_each_program_does() {
 async fn a_closed_target_gets_its_own_setting_back() {
     let work = EvacuationHarness::start(|_| {}).await;
     let (cluster, s2) = (work.site.cluster(), MemberName::from("s2"));
-    for value in ["group", "manual"] {
+    // An evacuation by the lab's version of Incus skips a member with `group`.
+    for (value, scheduler) in
+        [("all", Scheduler::All), ("group", Scheduler::Manual), ("manual", Scheduler::Manual)]
+    {
         cluster.set_member_config("s1", "scheduler.instance", value).unwrap();
         close_targets(&work.incus, &s2, &["s1".into()].into()).await.unwrap();
         settle(&work.incus, &"s3".into()).await.unwrap();
         assert_eq!(cluster.member_config("s1").unwrap()[0], "scheduler.instance=manual");
         // Apelora goes by the owner's value, so a forgotten change costs no restart target.
         let read = survey(&work.incus, &s2).await.unwrap().others.members[0].scheduler;
-        assert_eq!(read, Scheduler::from_setting(Some(value)));
+        assert_eq!(read, scheduler);
         // A second evacuation keeps it closed when the first ends.
         close_targets(&work.incus, &"s3".into(), &[].into()).await.unwrap();
         settle(&work.incus, &s2).await.unwrap();
@@ -187,4 +190,21 @@ async fn a_closed_target_gets_its_own_setting_back() {
         settle(&work.incus, &"s3".into()).await.unwrap();
         assert_eq!(cluster.member_config("s1").unwrap(), [format!("scheduler.instance={value}")]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_of_any_member_makes_the_cluster_busy() {
+    let work = EvacuationHarness::start(|_| {}).await;
+    check_all_ready(&work.incus).await.unwrap();
+    work.site.cluster().set_status("s3", Some("Restoring")).unwrap();
+    let busy = check_all_ready(&work.incus).await;
+    assert!(matches!(&busy, Err(EvacuationError::Busy(member)) if member.as_str() == "s3"), "{busy:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_is_not_ready_straight_after_a_crash() {
+    let work = EvacuationHarness::start(|_| {}).await;
+    work.site.cluster().crash("s3").unwrap();
+    let ready = check_all_ready(&work.incus).await;
+    assert!(matches!(&ready, Err(EvacuationError::Silent(member)) if member.as_str() == "s3"), "{ready:?}");
 }

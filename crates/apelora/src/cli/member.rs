@@ -76,6 +76,10 @@ pub(crate) struct WorkStartArgs {
     /// the worker's host, with the worker's environment variables
     #[arg(long)]
     pub(crate) evacuate: bool,
+    /// Change nothing, and exit with 1, unless the work is safe and no server is locked, evacuated or offline. Of two
+    /// such commands at the same time, at most one succeeds
+    #[arg(long)]
+    pub(crate) if_safe: bool,
     /// Evacuate without a question, even if that DELETES ephemeral instances
     #[arg(long)]
     pub(crate) yes: bool,

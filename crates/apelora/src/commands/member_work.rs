@@ -2,18 +2,20 @@
 
 mod evacuation;
 mod instance_text;
+mod lock;
 mod safety;
 mod start;
 mod stop;
 
-use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use apelora_client::api::{Member, PowerLock};
 use apelora_client::{Client, ClientError};
-use apelora_fencing::foreign_text::quotable;
+use apelora_fencing::MemberName;
+use apelora_fencing::foreign_text::{quotable, shell_quote};
 use apelora_maintenance::entry_types::POWER_LOCK;
-use apelora_worker::evacuation::EvacuationError;
+use apelora_worker::IncusConfig;
+use apelora_worker::evacuation::{EvacuationError, settle};
 
 use crate::cli::WorkCommand;
 use crate::command_error::CommandError;
@@ -35,7 +37,7 @@ pub(super) fn run(command: WorkCommand, environment: EnvVars) -> Result<(), Comm
 
 /// Summarizes each person's lock of `member`. A failed server may have no power to keep.
 pub(super) fn describe_work_locks(member: &Member) -> impl Iterator<Item = String> {
-    let verb = if safety::has_failed(member) { "is locked" } else { "stays on" };
+    let verb = if member.has_failed() { "is locked" } else { "stays on" };
     member.work_locks().map(move |lock| format!("{verb} for {}", describe_lock(lock)))
 }
 
@@ -88,7 +90,7 @@ impl Approval {
     fn new(has_yes_flag: bool) -> Self {
         match has_yes_flag {
             true => Self::Given,
-            false if io::stdin().is_terminal() => Self::Terminal,
+            false if prompt::is_attended() => Self::Terminal,
             false => Self::Script,
         }
     }
@@ -118,6 +120,19 @@ impl Approval {
 /// Runs requests to the cluster to completion.
 fn ask_cluster<T>(requests: impl Future<Output = Result<T, EvacuationError>>) -> Result<T, CommandError> {
     single_thread_runtime()?.block_on(requests).map_err(CommandError::escaped)
+}
+
+/// Fails while the cluster evacuates or restores `member`, and otherwise undoes the closing of its targets.
+///
+/// A target that cannot be changed gives only a warning. On LXD, that is any unreachable one.
+async fn reopen_targets(incus: &IncusConfig, member: &MemberName) -> Result<(), EvacuationError> {
+    for (target, error) in settle(incus, member).await? {
+        warn(&format!(
+            "{target} keeps scheduler.instance=manual: {error}. When it is back, run `apelora member work stop {} --evacuate`",
+            shell_quote(member)
+        ));
+    }
+    Ok(())
 }
 
 fn warn(text: &str) {

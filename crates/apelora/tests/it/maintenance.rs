@@ -11,6 +11,14 @@ fn server() -> TestServer {
     server
 }
 
+/// Adds a hold to `n1`, asserts that the only message is about its missing reference, and returns the output.
+fn add_without_reference(server: &TestServer, flags: &[&str]) -> String {
+    let added = server.run(&[&["node", "maintenance", "add", "n1"], flags].concat());
+    assert_eq!((added.code, added.err.lines().count()), (0, 1), "{added:?}");
+    assert!(added.err.starts_with("This hold has no reference"), "{added:?}");
+    added.out
+}
+
 #[test]
 fn holds_are_released_one_at_a_time_or_all_at_once() {
     let server = server();
@@ -34,7 +42,7 @@ fn holds_are_released_one_at_a_time_or_all_at_once() {
         (&disk["type"], &disk["scope"], &disk["extra"]),
         (&json!("hardware_failure"), &json!("system"), &json!({"slot": 3}))
     );
-    let text = server.ok(&["node", "maintenance", "add", "n1", "--type", "operator_hold"]).out;
+    let text = add_without_reference(&server, &["--type", "operator_hold"]);
     assert!(
         text.contains("\nreason               -\n") && text.contains("\nasserted_by          noauth\n"),
         "{text}"
@@ -110,7 +118,7 @@ fn many_nodes_are_held_and_released_by_one_command() {
     assert!(text.starts_with("Node  Result     Entry ") && text.ends_with("\n\n2 unchanged\n"), "{text}");
 
     // An unrelated hold must survive the bulk release.
-    server.ok(&["node", "maintenance", "add", "n1", "--type", "hardware_failure", "--reason", "Disk 3"]);
+    add_without_reference(&server, &["--type", "hardware_failure", "--reason", "Disk 3"]);
     let by_reason = ["--reason", "CHG-2211", "--format", "json"];
     let from_input = ["node", "maintenance", "remove", "--nodes-from", "-", "--endpoint", &server.url];
     let released = run_with_input(server.dir.path(), &[&from_input[..], &by_reason].concat(), "n1\nn2");

@@ -1,6 +1,8 @@
 //! Tests `apelora member work`, which sets a power lock on a member for planned work.
 
 mod evacuation;
+#[cfg(feature = "demo")]
+mod rolling_reboot;
 
 use apelora_lab::incus::InstancePlan;
 use serde_json::json;
@@ -119,10 +121,13 @@ fn a_lock_is_ended_by_whoever_began_it_or_with_a_note() {
     for part in ["does not keep s2 from being switched off", "power_lock", "apelora member work start s2"] {
         assert!(hold.err.contains(part), "{part} in {hold:?}");
     }
-    assert_eq!(site.ok("anna", &["node", "maintenance", "list", "s2"]).err, hold.err);
+    assert_eq!(
+        site.ok("anna", &["node", "maintenance", "list", "s2"]).err,
+        hold.err.split_once('\n').unwrap().1
+    );
 
     let begun = site.ok("anna", &START);
-    assert!(begun.out.starts_with("s2 is locked for you.\nSafe: "), "{begun:?}");
+    assert!(begun.out.starts_with("s2 is locked for you.\nNOT checked: the other servers"), "{begun:?}");
     assert!(begun.out.contains("\nNOT safe: its instances."), "{begun:?}");
     assert_eq!(site.ok("anna", &["node", "maintenance", "list", "s2"]).err, "");
     // Repeating the command with an end time updates the same lock.
@@ -324,8 +329,8 @@ fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back()
     let elsewhere = server.refused(&["member", "work", "stop", "s3", "--incus-url", "unix:///nowhere"]);
     assert!(elsewhere.contains("Released the power lock of s3"), "{elsewhere}");
     assert!(elsewhere.contains("incus cluster restore s3"), "{elsewhere}");
-    let output = on_s3(&["member", "work", "stop", "s3", "--evacuate"]);
-    assert!(output.code == 0 && output.out.contains("Its instances are back."), "{output:?}");
+    let output = on_s3(&["member", "work", "stop", "s3"]);
+    assert!(output.code == 0 && output.out.contains("Moved back: web3 from s1."), "{output:?}");
 
     assert_eq!((cluster.power_off_requests(), cluster.site.cluster().has_power("s2").unwrap()), (0, true));
     // The member is not Online, but it might only be booting.
@@ -425,11 +430,35 @@ fn a_failed_or_busy_server_is_not_called_safe() {
     let site = site_with_node();
     for (change, objection) in [
         ("UPDATE nodes SET target_power_state = 'power on'", "WAIT: Ironic is at work on n1"),
-        ("UPDATE apelora_member SET online = 0", "The lock does not prevent a restart"),
+        ("UPDATE apelora_member SET online = 0", "A lock does not prevent a restart"),
     ] {
         sql(&site.0, change);
         let said = site.ok("anna", &START).out;
         assert!(said.contains(objection) && !said.contains("Safe"), "{said}");
         assert_eq!(site.ok("anna", &[&START[..], &["-f", "json"]].concat()).json()["is_safe"], false);
     }
+}
+
+#[test]
+fn if_safe_locks_one_server_at_a_time() {
+    let cluster = Cluster::start();
+    let server = &cluster.server;
+    let worker = cluster.worker(&[]);
+    let show = |member| server.run(&["member", "show", member, "--format", "json"]);
+    for member in ["s1", "s2", "s3", "s4"] {
+        until(|| show(member).code == 0 && show(member).json()["member"]["node_uuid"].is_string());
+    }
+    until(|| show("s2").json()["work_safety"]["is_safe"] == true);
+    let if_safe = |member| ["member", "work", "start", member, "--reason", "kernel", "--if-safe"];
+
+    let first = server.ok(&if_safe("s2")).out;
+    assert!(first.contains("\nSafe: ") && first.contains("ceph osd ok-to-stop"), "{first}");
+    assert!(server.refused(&if_safe("s2")).contains("s2 is out of service already (locked)"));
+    assert!(server.refused(&if_safe("s3")).contains("NOT safe together with s2 (locked)"));
+    let shortcut = server.refused(&["hold", "release", "s2", "--type", "power_lock"]);
+    assert!(shortcut.contains("`apelora member work stop s2`"), "{shortcut}");
+    assert_eq!(show("s3").json()["member"]["power_locks"], json!([]));
+    let plain = server.ok(&["member", "work", "start", "s3", "--reason", "disk", "--format", "json"]).json();
+    assert_eq!((&plain["is_safe"], &show("s3").json()["member"]["held"]), (&json!(false), &json!(true)));
+    cluster.stop(worker);
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use apelora_client::api::Member;
+use apelora_client::api::{Member, WorkSafety};
 use apelora_client::{Client, ClientError};
 use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::ListedStatus;
@@ -12,12 +12,14 @@ use apelora_fencing::foreign_text::shell_quote;
 use apelora_fencing::recovery::InstanceId;
 use apelora_worker::IncusConfig;
 use apelora_worker::evacuation::{
-    Evacuation, EvacuationError, check_before_lock, close_targets, evacuate, settle, survey,
+    Evacuation, EvacuationError, check_before_lock, close_targets, evacuate, survey,
 };
 use tokio::time::Instant;
 
 use super::instance_text::{InstanceReport, forecast, label};
-use super::{Approval, EVACUATION_TIMEOUT, ask_cluster, describe_locks, holds, paragraph, warn};
+use super::{
+    Approval, EVACUATION_TIMEOUT, ask_cluster, describe_locks, holds, paragraph, reopen_targets, safety, warn,
+};
 use crate::command_error::CommandError;
 use crate::commands::api_client;
 use crate::output::print_message;
@@ -33,6 +35,7 @@ pub(super) struct EvacuationPlan<'a> {
     pub(super) held: BTreeMap<MemberName, String>,
     /// The locked targets that the evacuation is kept away from. Their holders may unplug them at any moment.
     avoided: BTreeSet<MemberName>,
+    safety: WorkSafety,
 }
 
 impl<'a> EvacuationPlan<'a> {
@@ -45,6 +48,7 @@ impl<'a> EvacuationPlan<'a> {
     ) -> Result<Self, CommandError> {
         let mut plan = Self::read(incus, client, member)?;
         while !plan.predictions.is_empty() {
+            plan.refuse_shared_volumes()?;
             plan.show();
             let endangered =
                 plan.predictions.iter().filter(|(_, it)| it.fate.may_delete()).map(|(id, _)| label(id));
@@ -56,7 +60,10 @@ impl<'a> EvacuationPlan<'a> {
             }
             // The question may have been open for a long time.
             let approved = std::mem::replace(&mut plan, Self::read(incus, client, member)?);
-            if approved.predictions == plan.predictions && approved.held == plan.held {
+            if approved.predictions == plan.predictions
+                && approved.held == plan.held
+                && approved.safety == plan.safety
+            {
                 break;
             }
             print_message("The plan has changed meanwhile.");
@@ -74,13 +81,45 @@ impl<'a> EvacuationPlan<'a> {
             members.iter().any(|it| it.name == name.as_str() && !it.power_locks.is_empty())
         };
         let avoided = avoidable(&predictions, held.keys().filter(is_locked));
-        Ok(Self { incus, before, predictions, held, avoided })
+        let safety = api_client::block_on(async {
+            let user = client.account().await?.map(|account| account.user).unwrap_or_default();
+            safety::check(client, &client.member(&member.name).await?, &user).await
+        })?;
+        Ok(Self { incus, before, predictions, held, avoided, safety })
+    }
+
+    /// Fails if the cluster would move an instance, and then refuse to start it.
+    fn refuse_shared_volumes(&self) -> Result<(), CommandError> {
+        let groups = self.before.tied_by_volumes();
+        if groups.is_empty() {
+            return Ok(());
+        }
+        let Survey { member, product, .. } = &self.before;
+        let mut lines = vec![format!(
+            "nothing was changed, because {} would move some instances of {member}, and then refuse to start them.",
+            product.name()
+        )];
+        for group in &groups {
+            let names: Vec<_> = group.iter().map(|id| label(id)).collect();
+            lines.push(format!("{} share a volume that only one member can use.", names.join(", ")));
+        }
+        lines.push(
+            "To stop them during the work instead, run these commands, and repeat this one:".to_owned(),
+        );
+        lines.extend(groups.iter().flatten().map(|id| {
+            let (name, project) = (shell_quote(&*id.name), shell_quote(&*id.project));
+            format!("    {} config set {name} cluster.evacuate=stop --project {project}", product.command())
+        }));
+        lines.push("That setting also prevents their failover, so remove it after the work.".to_owned());
+        Err(CommandError::Failed(paragraph(&lines)))
     }
 
     fn show(&self) {
         let Survey { member, product, .. } = &self.before;
         print_message(&printable(&format!("The instances of {member}:")));
         print_message(&paragraph(&forecast(&self.predictions)));
+        safety::sentences(&self.safety).iter().for_each(|objection| warn(objection));
+        self.safety.notes.iter().for_each(|note| print_message(&printable(note)));
         for (other, hold) in &self.held {
             warn(&if self.avoided.contains(other) {
                 format!(
@@ -136,7 +175,7 @@ impl<'a> EvacuationPlan<'a> {
             )));
         }
         let result = single_thread_runtime()?.block_on(self.evacuate());
-        if let Err(error) = ask_cluster(settle(incus, member)) {
+        if let Err(error) = ask_cluster(reopen_targets(incus, member)) {
             warn(&format!("other locked servers may keep scheduler.instance=manual until `{stop}`: {error}"));
         }
         let report = ask_cluster(survey(incus, member)).map(|after| InstanceReport::new(&self.before, after));
@@ -186,7 +225,7 @@ fn check(incus: &IncusConfig, member: &Member) -> Result<Survey, CommandError> {
         let survey = check_before_lock(incus, &name).await?;
         // An interrupted command may have left targets closed, or its evacuation running. During a restore, the lock is
         // gone and the member may be listed as Online.
-        settle(incus, &name).await?;
+        reopen_targets(incus, &name).await?;
         Ok(survey)
     });
     checked.map_err(|error| match error {

@@ -42,11 +42,30 @@ pub(super) fn forecast(predictions: &BTreeMap<InstanceId, Prediction>) -> Vec<St
 pub(super) struct InstanceReport {
     pub(super) after: Survey,
     pub(super) found: BTreeMap<InstanceId, Whereabouts>,
+    /// The instances that have come to the member, each with its earlier location.
+    arrived: BTreeMap<InstanceId, MemberName>,
 }
 
 impl InstanceReport {
     pub(super) fn new(before: &Survey, after: Survey) -> Self {
-        Self { found: before.whereabouts(&after), after }
+        Self { found: before.whereabouts(&after), arrived: before.arrivals(&after), after }
+    }
+
+    /// Says which instances a restore has moved back, and which others run on the member.
+    pub(super) fn returned(&self) -> Vec<String> {
+        let moved: Vec<_> =
+            self.arrived.iter().map(|(id, from)| format!("{} from {from}", label(id))).collect();
+        let stayed = self
+            .found
+            .iter()
+            .filter(|(id, found)| **found == Whereabouts::RunningHere && !self.arrived.contains_key(id));
+        let stayed: Vec<_> = stayed.map(|(id, _)| label(id)).collect();
+        let mut lines = vec![match moved.is_empty() {
+            true => "No instance was moved back.".to_owned(),
+            false => format!("Moved back: {}.", moved.join(", ")),
+        }];
+        lines.extend((!stayed.is_empty()).then(|| format!("Running without a move: {}.", stayed.join(", "))));
+        lines
     }
 
     pub(super) fn location(&self, id: &InstanceId) -> Option<&MemberName> {

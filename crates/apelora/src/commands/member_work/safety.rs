@@ -1,64 +1,45 @@
-//! Decides whether a locked server may be called safe to work on.
+//! Gets the result of the safety check, and describes the release of the network lease.
 
-use apelora_client::api::{Member, NetworkLease, PowerLock};
-use apelora_fencing::condition::MemberState;
-use apelora_fencing::stored_rows::RecordStatus;
+use apelora_client::api::{Member, MemberDetail, NetworkLease, Objection, ObjectionCode, WorkSafety};
+use apelora_client::{Client, ClientError};
+use apelora_verdict::{PlannedWork, Quorums};
 
-use super::describe_locks;
-
-/// Whether a power-off or a bar is past the point at which a lock stops it.
-pub(super) fn was_sent(member: &Member) -> bool {
-    member.in_progress.as_ref().is_some_and(|open| open.status == RecordStatus::Sent)
+/// Returns the server's safety check for `detail`.
+///
+/// A server up to 0.3.0 has none, so the check then runs here, without knowledge of the quorums. `user` is the caller.
+pub(super) async fn check(
+    client: &Client,
+    detail: &MemberDetail,
+    user: &str,
+) -> Result<WorkSafety, ClientError> {
+    if let Some(safety) = &detail.work_safety {
+        return Ok(safety.clone());
+    }
+    let all = client.members().await?.members;
+    let quorums = Quorums::default();
+    Ok(PlannedWork { member: &detail.member, all: &all, leader: &detail.leader, quorums: &quorums }
+        .check(user))
 }
 
-pub(super) fn has_failed(member: &Member) -> bool {
-    member.fenced || member.is_offline() || member.condition.state == MemberState::Silent
-}
-
-/// Returns a line for each reason not to touch `member` without further thought.
-pub(super) fn objections(member: &Member, other_locks: &[&PowerLock], all: &[Member]) -> Vec<String> {
-    let name = &member.name;
-    let is_barred = member.network_lease.as_ref().is_some_and(NetworkLease::is_barred);
-    let mut lines = Vec::from_iter(describe_locks(other_locks).map(|locks| {
-        format!("NOT alone: it also {locks}. Ask before you switch it on or off, or restart it.")
-    }));
-    if was_sent(member) && !is_barred {
-        lines.push(format!(
-            "WAIT: a power-off was sent before {name} was locked. It may go off at any moment."
-        ));
-    }
-    if member.fenced || is_barred {
-        lines.push(format!(
-            "{name} had FAILED before the lock, which does not stop the restart of its instances on other members. \
-             `apelora status` says where they are."
-        ));
-    } else if has_failed(member) {
-        lines.push(format!(
-            "{name} DOES NOT ANSWER. The lock does not prevent a restart of its instances: that follows if it is proven off, \
-             as when its BMC keeps reading Off. Until then they do not start elsewhere. Only `apelora disable` prevents \
-             restarts."
-        ));
-    } else {
-        let absent = other_names(member, all, |other| other.held || has_failed(other));
-        if !absent.is_empty() && 2 * (absent.len() + 1) >= all.len() {
-            lines.push(format!(
-                "NOT safe together with {} (locked or failed): without them and {name}, no majority of the {} servers is \
-                 left. The cluster may then stop answering, and a failure needs you.",
-                absent.join(", "),
-                all.len()
-            ));
-        }
-    }
-    lines
+/// Returns a line for each objection. Absent servers and the Incus quorum that they cost share one, as in the JSON of 0.3.0.
+pub(super) fn sentences(safety: &WorkSafety) -> Vec<String> {
+    let belong_together = |first: &Objection, second: &Objection| {
+        first.code == ObjectionCode::OthersOutOfService && second.code == ObjectionCode::IncusQuorum
+    };
+    let line = |group: &[Objection]| Vec::from_iter(group.iter().map(|it| it.sentence.as_str())).join(" ");
+    safety.objections.chunk_by(belong_together).map(line).collect()
 }
 
 /// Says which members have released their network lease for this work. Call it once that is confirmed.
 pub(super) fn released_leases(member: &Member, all: &[Member]) -> Option<String> {
     member.network_lease.as_ref()?;
     let is_dependent = |lease: &NetworkLease| lease.needs_locked_peers && lease.is_released;
-    let dependent = other_names(member, all, |other| {
-        !other.held && other.network_lease.as_ref().is_some_and(is_dependent)
-    });
+    let dependent: Vec<_> = all
+        .iter()
+        .filter(|other| other.name != member.name && !other.held)
+        .filter(|other| other.network_lease.as_ref().is_some_and(is_dependent))
+        .map(|other| other.name.as_str())
+        .collect();
     Some(if dependent.is_empty() {
         "Its network lease is released.".to_owned()
     } else {
@@ -68,11 +49,4 @@ pub(super) fn released_leases(member: &Member, all: &[Member]) -> Option<String>
             dependent.join(", ")
         )
     })
-}
-
-fn other_names<'a>(member: &Member, all: &'a [Member], is_wanted: impl Fn(&Member) -> bool) -> Vec<&'a str> {
-    all.iter()
-        .filter(|other| other.name != member.name && is_wanted(other))
-        .map(|other| other.name.as_str())
-        .collect()
 }

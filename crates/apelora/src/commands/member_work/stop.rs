@@ -2,26 +2,35 @@
 
 use std::collections::BTreeSet;
 
-use apelora_client::api::{Member, MemberDetail, NetworkLease, PowerLock};
-use apelora_client::{Client, ClientError};
+use apelora_client::api::{AuditRow, Member, MemberDetail, NetworkLease, PowerLock};
+use apelora_client::{AuditCursor, AuditSearch, Client, ClientError};
 use apelora_fencing::MemberName;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::evacuation::Survey;
 use apelora_fencing::foreign_text::shell_quote;
+use apelora_maintenance::entry_types::POWER_LOCK;
+use apelora_maintenance::json::format_iso;
+use apelora_maintenance::{CONDUCTOR, MaintenanceAction};
 use apelora_worker::IncusConfig;
 use apelora_worker::evacuation::{self, Evacuation, EvacuationError, EvacuationOutcome, settle, survey};
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::instance_text::{InstanceReport, label};
-use super::{Approval, EVACUATION_TIMEOUT, ask_cluster, describe_locks, holds, paragraph, warn};
+use super::{
+    Approval, EVACUATION_TIMEOUT, ask_cluster, describe_locks, holds, paragraph, reopen_targets, warn,
+};
 use crate::cli::WorkStopArgs;
 use crate::command_error::CommandError;
-use crate::commands::{api_client, cluster_settings};
+use crate::commands::api_client;
+use crate::commands::cluster_settings::{self, ClusterSettings};
 use crate::config::EnvVars;
 use crate::output::{print, print_message};
 use crate::printable::printable;
-use crate::system::single_thread_runtime;
+use crate::system::{self, single_thread_runtime};
+
+/// For how long a repeated command finishes a failed restore. A later evacuation may be somebody else's.
+const REPEAT_WINDOW: time::Duration = time::Duration::DAY;
 
 pub(super) fn run(args: WorkStopArgs, environment: EnvVars) -> Result<(), CommandError> {
     let WorkStopArgs { member, note, switch_off, evacuate, yes, incus, common } = args;
@@ -79,7 +88,8 @@ pub(super) fn run(args: WorkStopArgs, environment: EnvVars) -> Result<(), Comman
         ));
     }
     let remaining: Vec<_> = after.member.work_locks().collect();
-    let should_restore = evacuate || released.iter().any(|lock| lock.evacuated);
+    let is_repeat = || locks.is_empty() && is_restore_pending(&client, &cluster, &after.member);
+    let should_restore = evacuate || released.iter().any(|lock| lock.evacuated) || is_repeat();
     let mut result = None;
     if let Some(others) = describe_locks(&remaining) {
         text.push_str(&format!(" It still {others}."));
@@ -113,7 +123,7 @@ pub(super) fn run(args: WorkStopArgs, environment: EnvVars) -> Result<(), Comman
     let restored = outcome == Some(EvacuationOutcome::Done);
     text.push_str(match (outcome, missing.is_empty()) {
         (None, _) => "",
-        (Some(EvacuationOutcome::Done), true) => " Its instances are back.",
+        (Some(EvacuationOutcome::Done), true) => " It is restored.",
         (Some(EvacuationOutcome::Done), false) => {
             " It is restored, but these instances are NOT back, and need you:"
         }
@@ -127,13 +137,46 @@ pub(super) fn run(args: WorkStopArgs, environment: EnvVars) -> Result<(), Comman
         "locked": !remaining.is_empty(), "restored": restored, "other_locks": remaining, "holds": holds,
         "instances": report.as_ref().map(InstanceReport::json),
     });
-    print(format, &paragraph(&[&[text], missing.as_slice()].concat()), &json)?;
+    let returned = report.filter(|_| restored).map(|report| report.returned()).unwrap_or_default();
+    print(format, &paragraph(&[&[text], missing.as_slice(), returned.as_slice()].concat()), &json)?;
     if restored && !missing.is_empty() { Err(CommandError::AlreadyReported) } else { Ok(()) }
+}
+
+/// Whether an earlier `work stop` has recently released a lock with an evacuation, and the member is still evacuated.
+fn is_restore_pending(client: &Client, cluster: &ClusterSettings, member: &Member) -> bool {
+    let search = AuditSearch {
+        member: Some(member.name.clone()),
+        action: Some(MaintenanceAction::Released.as_str().to_owned()),
+        entry_type: Some(POWER_LOCK.to_owned()),
+        from: Some(format_iso((system::now() - REPEAT_WINDOW).truncate_to_second())),
+        newest_first: true,
+        ..AuditSearch::default()
+    };
+    let Ok(page) = api_client::block_on(client.audit(&search, &AuditCursor::default(), None)) else {
+        return false;
+    };
+    let mut released = page.rows.iter().flat_map(AuditRow::entries);
+    // The member's own shutdown lock may have ended later.
+    let latest = released.find(|entry| entry["asserted_by"] != CONDUCTOR);
+    if latest.is_none_or(|entry| entry["extra"]["evacuated"] != true) {
+        return false;
+    }
+    // The leader's report may still date from the failed restore.
+    let current =
+        cluster.load(client).and_then(|incus| ask_cluster(survey(&incus, &member.name.as_str().into())));
+    current.map_or(member.is_evacuated(), |current| current.is_evacuated)
 }
 
 /// Refuses to release the last lock of a member that may still be booting.
 fn require_running(member: &Member) -> Result<(), CommandError> {
     let name = &member.name;
+    if member.condition.may_be_booting {
+        return Err(CommandError::escaped(format_args!(
+            "{name} may be booting, so its lock stays. Wait until `apelora member list` says that it is running, and repeat \
+             this. If you see that it hangs: `apelora member end-boot {}`",
+            shell_quote(name)
+        )));
+    }
     if member.is_offline() && !member.fenced {
         let when = if member.is_shutting_down() {
             "when its boot time has passed"
@@ -157,7 +200,8 @@ fn require_running(member: &Member) -> Result<(), CommandError> {
     if member.is_evacuated() && member.condition.state == MemberState::Silent {
         return Err(CommandError::escaped(format_args!(
             "{name} does not answer, so its instances cannot come back yet. Wait until `apelora member list` no longer \
-             calls it silent, and repeat this. To release the lock anyway, add --switch-off"
+             calls it silent, and repeat this. It may be booting. Only if you see that it has failed, add \
+             --switch-off"
         )));
     }
     Ok(())
@@ -218,7 +262,7 @@ fn approve_restore(
     holds: &[String],
     approval: Approval,
 ) -> Result<Survey, CommandError> {
-    ask_cluster(settle(incus, member))?;
+    ask_cluster(reopen_targets(incus, member))?;
     let before = ask_cluster(survey(incus, member))?;
     if before.is_evacuated {
         let endangered = Vec::from_iter(before.endangered_by_restore().into_iter().map(label));

@@ -3,14 +3,14 @@
 use std::io::Write as _;
 use std::process::{Child, Command};
 
-use apelora_lab::incus::{InstanceFault, InstancePlan, PlacementRule};
+use apelora_lab::incus::{InstanceFault, InstancePlan, PlacementRule, RequestFault};
 use serde_json::json;
 
 use crate::cluster::Cluster;
 use crate::command::apelora;
 use crate::nodes::sql;
-use crate::running::{Running, until};
-use crate::terminal::terminal;
+use crate::running::until;
+use crate::terminal::{read_until, terminal};
 
 const START: &str = "member work start s3 --reason disk --evacuate";
 const STOP: &str = "member work stop s3";
@@ -69,7 +69,9 @@ impl Work {
     fn person(&self, line: &str, answer: &str, code: i32, parts: &[&str]) {
         let (mut person, stdin) = terminal(80);
         writeln!(person, "{answer}").unwrap();
-        check(self.command(line).stdin(stdin).spawn().unwrap(), code, parts);
+        let child = self.command(line).stderr(stdin.try_clone().unwrap()).stdin(stdin).spawn().unwrap();
+        let shown = read_until(&mut person, "");
+        check(child, code, &Vec::from_iter(parts.iter().copied().filter(|part| !shown.contains(part))));
     }
 
     fn is_locked(&self) -> bool {
@@ -115,9 +117,12 @@ fn a_deletion_needs_a_yes_and_what_stayed_is_named() {
         START,
         "y",
         0,
-        &["Safe: ", "\nRunning elsewhere: web3 on s1.\nSTOPPED on s3: licence.\nDELETED: shop/build.\n"],
+        &[
+            "is locked for you",
+            "\nRunning elsewhere: web3 on s1.\nSTOPPED on s3: licence.\nDELETED: shop/build.\n",
+        ],
     );
-    work.script(STOP, 0, &["Its instances are back."]);
+    work.script(STOP, 0, &["Moved back: web3 from s"]);
     assert!(["web3", "licence"].iter().all(|name| work.incus().running_on("default", name) == ["s3"]));
 
     work.incus().create_instance(&build).unwrap();
@@ -132,18 +137,19 @@ fn a_deletion_needs_a_yes_and_what_stayed_is_named() {
 fn a_yes_does_not_cover_an_instance_that_came_during_the_question() {
     let work = Work::new(&[]);
     let (mut person, stdin) = terminal(80);
-    let asking = Running::start(work.command(START).stdin(stdin));
-    asking.err("web3");
+    let asking = work.command(START).stderr(stdin.try_clone().unwrap()).stdin(stdin).spawn().unwrap();
+    read_until(&mut person, "[y/N]");
     work.incus().create_instance(&InstancePlan::new("default", "build", "s3").ephemeral()).unwrap();
     person.write_all(b"y\nn\n").unwrap();
-    asking.err("nothing was changed");
+    read_until(&mut person, "nothing was changed");
+    check(asking, 1, &[]);
     assert_eq!(work.incus().running_on("default", "build"), ["s3"]);
 }
 
 #[test]
 fn a_locked_server_is_filled_only_if_no_other_is_left() {
     let work = Work::new(&[]);
-    work.script("member work start s1 --reason fans", 0, &["Safe: "]);
+    work.script("member work start s1 --reason fans", 0, &["is locked for you"]);
     work.script(START, 0, &["warning: s1 is locked", "web3 on s2.", "NOT safe together with s1"]);
     assert!(work.incus().member_config("s1").unwrap().is_empty());
     work.script(STOP, 0, &[]);
@@ -178,7 +184,7 @@ fn no_evacuation_is_sent_into_a_restore() {
     work.script(START, 1, &["nothing was changed", "still evacuating or restoring"]);
     assert!(!work.is_locked());
     work.incus().set_instance_fault("default", "licence", None).unwrap();
-    check(restore, 0, &["Its instances are back."]);
+    check(restore, 0, &["Moved back: web3 from s"]);
 }
 
 #[test]
@@ -190,7 +196,7 @@ fn the_end_of_the_work_reopens_the_targets_of_a_killed_command() {
     first.wait().unwrap();
     work.resume();
     assert!(!work.incus().member_config("s1").unwrap().is_empty());
-    work.script(STOP, 0, &["Its instances are back."]);
+    work.script(STOP, 0, &["Moved back: web3 from s"]);
     assert!(work.incus().member_config("s1").unwrap().is_empty());
 }
 
@@ -225,4 +231,76 @@ fn a_failed_evacuation_and_a_failed_start_name_what_is_down() {
     work.incus().clear_placement_rules();
     work.incus().set_instance_config("default", "web3", "security.protection.start", "true").unwrap();
     work.script(START, 0, &["Moved, but NOT RUNNING: web3 on s1."]);
+}
+
+#[test]
+fn script_with_redirected_messages_is_warned_first_and_not_asked() {
+    let work = Work::new(&[]);
+    work.script("member work start s1 --reason fans", 0, &[]);
+    let (_person, stdin) = terminal(80);
+    let output = work.command(START).stdin(stdin).output().unwrap();
+    let log = String::from_utf8(output.stderr).unwrap();
+    let (before, _) = log.split_once("The cluster evacuates s3").unwrap();
+    assert!(
+        output.status.success() && before.contains("warning: NOT safe together with s1 (locked)"),
+        "{log}"
+    );
+}
+
+#[test]
+fn shared_volume_refuses_the_evacuation_and_the_remedy_works() {
+    let user = |name| InstancePlan::new("default", name, "s3").with_volume("shared", "uploads");
+    let work = Work::new(&[user("front"), user("back")]);
+    let refusal =
+        ["nothing was changed", "back, front share a volume", "incus config set back cluster.evacuate=stop"];
+    work.script(&format!("{START} --yes"), 1, &refusal);
+    assert!(!work.is_locked() && work.incus().running_on("default", "web3") == ["s3"]);
+    for name in ["front", "back"] {
+        work.incus().set_instance_config("default", name, "cluster.evacuate", "stop").unwrap();
+    }
+    work.script(START, 0, &["STOPPED on s3: back, front."]);
+    work.script(STOP, 0, &["Moved back: web3 from s1.", "Running without a move: back, front."]);
+}
+
+#[test]
+fn repeated_stop_retries_only_a_restore_that_work_has_left() {
+    let work = Work::new(&[]);
+    work.script(START, 0, &[]);
+    work.script(&format!("{STOP} --incus-url unix:///nowhere"), 1, &["Released", "No restore was requested"]);
+    work.script(STOP, 0, &["Moved back: web3 from s1."]);
+    assert!(!work.script(STOP, 0, &["s3 was not locked."]).contains("restored"));
+
+    // The latest work had no evacuation, so this one is somebody else's.
+    work.script("member work start s3 --reason fans", 0, &[]);
+    work.script(STOP, 0, &[]);
+    work.incus().set_status("s3", Some("Evacuated")).unwrap();
+    let requests = || work.incus().request_log().iter().filter(|request| request.method == "POST").count();
+    let before = requests();
+    work.script(STOP, 0, &["s3 was not locked."]);
+    assert_eq!(requests(), before);
+}
+
+#[test]
+fn stop_claims_no_instance_that_the_cluster_has_not_moved_back() {
+    let work = Work::new(&[]);
+    work.script(START, 0, &[]);
+    // A restore that was skipped leaves the origin of an earlier evacuation.
+    work.incus().set_instance_config("default", "web3", "volatile.evacuate.origin", "s4").unwrap();
+    work.script(STOP, 0, &["No instance was moved back."]);
+}
+
+#[test]
+fn target_that_cannot_be_reopened_does_not_block_the_restore() {
+    let work = Work::new(&[]);
+    work.script("member work start s1 --reason fans", 0, &[]);
+    let evacuation = work.start_slowly();
+    // LXD forwards the change of a member to that member, which its holder may have unplugged.
+    work.incus().set_request_fault("PUT cluster/members/s1", Some(RequestFault::Fails));
+    work.resume();
+    check(evacuation, 0, &["s1 keeps scheduler.instance=manual"]);
+    work.script(STOP, 0, &["s1 keeps scheduler.instance=manual", "Moved back: web3 from s"]);
+
+    work.incus().set_request_fault("PUT cluster/members/s1", None);
+    work.script(&format!("{STOP} --evacuate"), 0, &[]);
+    assert!(work.incus().member_config("s1").unwrap().is_empty());
 }
