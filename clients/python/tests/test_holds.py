@@ -247,3 +247,13 @@ def test_a_window_is_moved_by_its_author(anna: Operator, ben: Operator) -> None:
     later = datetime.datetime.now(datetime.UTC) + datetime.timedelta(hours=3)
     for start in ("2020-01-14T21:00Z", "1d", f"{later:%H:%M} UTC"):
         assert anna.change("move", "n1", "n2", "--from", start, code=1) == ["refused", "refused"]
+
+
+def test_hold_without_a_reference_warns_of_unset(anna: Operator) -> None:
+    def notes(*arguments: str) -> str:
+        done = anna.cli.run("node", "maintenance", "add", "n1", "--reason", "fans", *arguments)
+        assert done.returncode == 0, done.stderr
+        return done.stderr
+
+    assert "`maintenance unset` can release it" in notes(*HOLD)
+    assert "unset" not in notes(*HOLD, "--ref", "CHG-1") + notes("--type", "power_lock")

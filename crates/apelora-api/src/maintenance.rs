@@ -200,8 +200,8 @@ pub struct NewMaintenanceEntry {
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     #[schema(value_type = Option<Object>)]
     pub extra: Map<String, Value>,
-    /// The ticket or change that the hold belongs to, at most 128 characters. It needs system scope. Since
-    /// typed API 1.1.
+    /// The ticket or change that the hold belongs to, at most 128 characters. It needs system scope. Without
+    /// one, a plain `maintenance unset` can release the hold, unless it is a power lock. Since typed API 1.1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reference: Option<String>,
     /// When a `scheduled_window` starts, with a time zone. The default is now. Since typed API 1.1.

@@ -123,6 +123,11 @@ pub fn is_amendable(name: &str, has_reference: bool) -> bool {
     has_reference || name == SCHEDULED_WINDOW || locks_power(name)
 }
 
+/// Whether a plain `maintenance unset` can release such a hold, even if another user has placed it.
+pub fn is_released_by_unset(entry_type: &str, has_reference: bool) -> bool {
+    !has_reference && !locks_power(entry_type) && entry_type != LEGAL_HOLD
+}
+
 /// The names of the types whose entries prevent power-offs.
 pub fn power_locking_names() -> Vec<String> {
     TYPES.iter().filter(|t| t.locks_power).map(|t| t.name.to_owned()).collect()

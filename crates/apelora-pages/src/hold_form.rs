@@ -95,9 +95,15 @@ pub(crate) fn add_form(refused: Option<&Form>, types: &[&str], button: &Markup) 
             (button)
         }
         ul.hints.quiet {
+            li { (unset_hint()) }
             @for (entry_type, effect) in EFFECTS { @if types.contains(&entry_type) { li { (effect) } } }
         }
     }
+}
+
+/// Warns that a hold without a reference does not outlast an older client's `unset`.
+pub(crate) fn unset_hint() -> Markup {
+    html! { "A plain " code { "maintenance unset" } " can release a hold that has no reference, unless it is a power lock." }
 }
 
 /// Whether the viewer can change the entry by adding it again.

@@ -49,8 +49,7 @@ impl RetryableWrite for ChangeNode<'_> {
     }
 
     async fn lock(&mut self, tx: &mut Conn) -> Result<Self::Locked, DbError> {
-        let Some(row) = node::lock(tx, self.key).await? else { return Ok(None) };
-        Ok(Some(LockedRow { node: window::read_with_entries(tx, &row).await?, row }))
+        lock_node(tx, self.key).await
     }
 
     async fn write(
@@ -98,6 +97,12 @@ impl RetryableWrite for ChangeNode<'_> {
         };
         Ok(changed_node(row, plan, entries))
     }
+}
+
+/// Locks a node's row, and reads its entries.
+pub(crate) async fn lock_node(tx: &mut Conn, key: &NodeKey) -> Result<Option<LockedRow>, DbError> {
+    let Some(row) = node::lock(tx, key).await? else { return Ok(None) };
+    Ok(Some(LockedRow { node: window::read_with_entries(tx, &row).await?, row }))
 }
 
 /// Writes `plan` and records the change in the change feed. The node's row must already be locked.

@@ -129,6 +129,11 @@ impl Store {
         })
     }
 
+    /// The store whose statements wait for no other Galera node; `None` without Galera.
+    pub(crate) fn local_reads(&self) -> Option<&Self> {
+        self.inner.last_known.as_ref()
+    }
+
     /// Upgrades the schema. Does nothing if it is up to date.
     ///
     /// Several processes may call this at once. It does not run the backfill; see [`Self::backfill`].
@@ -573,6 +578,10 @@ impl Store {
     pub(crate) fn has_ironic_table(&self, table: &str) -> bool {
         let AdoptedTables { children, allocations } = &self.inner.adopted;
         children.contains(&table) || (table == "allocations" && *allocations)
+    }
+
+    pub(crate) fn adopted_tables(&self) -> &AdoptedTables {
+        &self.inner.adopted
     }
 
     pub(crate) fn clock_offset(&self) -> i64 {

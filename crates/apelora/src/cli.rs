@@ -8,6 +8,7 @@ mod examples;
 mod flags;
 mod galera;
 mod groups;
+mod hold;
 mod hosts;
 mod incident;
 mod member;
@@ -31,6 +32,7 @@ pub(crate) use common_args::{ClientArgs, CommonArgs, ConfigArgs, DbArgs, OutputA
 pub(crate) use demo::{DemoArgs, DemoCommand, DemoMemberArgs};
 pub(crate) use flags::Flags;
 pub(crate) use galera::GaleraCommand;
+pub(crate) use hold::{HoldCommand, HoldListArgs};
 pub(crate) use hosts::{ConfigCommand, HostCommand, HttpsCommand};
 pub(crate) use incident::{AvailabilityArgs, AvailabilityFormat, IncidentCommand, IncidentFormat};
 pub(crate) use member::{
@@ -120,6 +122,9 @@ pub(crate) enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         _arguments: Vec<String>,
     },
+    /// Hold nodes out of service, and release them.
+    #[command(subcommand)]
+    Hold(Box<HoldCommand>),
     /// Manage nodes and their maintenance.
     #[command(subcommand)]
     Node(Box<NodeCommand>),

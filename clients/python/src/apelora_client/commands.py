@@ -19,7 +19,7 @@ from osc_lib import exceptions
 from osc_lib.command import command
 
 from . import earlier, outcome, selection, times
-from .api import SCHEDULED_WINDOW, MaintenanceApi
+from .api import LEGAL_HOLD, SCHEDULED_WINDOW, MaintenanceApi
 from .entry import NodeMaintenanceEntry, quoted
 from .filters import EntryFilter
 from .outcome import (
@@ -360,6 +360,11 @@ class AddMaintenance(ChangeMaintenance):
             yield (
                 "A window ends by itself, even during work. Where Ironic manages the node, it then switches the server "
                 "on again. For work on hardware, also add a power_lock."
+            )
+        if not args.ref and args.type not in (outcome.POWER_LOCK, LEGAL_HOLD):
+            yield (
+                "This hold has no reference, so a plain `maintenance unset` can release it. Operators can prevent that "
+                "with --ref."
             )
         if args.type == outcome.POWER_LOCK and not args.dry_run:
             app: Any = self.app

@@ -96,6 +96,7 @@ fn a_legal_hold_needs_a_note_even_from_its_author_and_tenants_see_that_it_has_te
         &OPERATOR_TYPES,
     );
     assert_shows(&page, &["Who has lifted the legal hold", "name=\"note\"", "name=\"reference\""]);
+    assert_shows(&page, &["can release a hold that has no reference"]);
     assert!(!page.contains("New end"), "{page}");
     let masked = placed(1, &json!({"type": "legal_hold", "reason": null, "asserted_by": null}));
     let page = page_with(&viewer(), masked, &["operator_hold", "scheduled_window"]);

@@ -44,7 +44,7 @@ pub(super) const MAINTENANCE: &[BuiltInRule<'static>] = &[
         rule_names::ENTRY_ADD,
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
         "Add a typed maintenance entry to a node, which takes it out of service.",
-        &[("POST", "/nodes/{node_ident}/maintenance")],
+        &[("POST", "/nodes/{node_ident}/maintenance"), ("POST", "/apelora/v1/members/{member}/lock-if-safe")],
     )
     .with_deprecated(DEPRECATED_ADMIN),
     rule(

@@ -111,7 +111,8 @@ fn refusal(caller: &Caller, node: &LockedNode, request: Request, holds: &[Entry]
     let actor = authorise::authority(caller, &node.node);
     ApiError::conflict(format!(
         "{}. Ironic allows this only in maintenance, and a hold does not give that permission. If you mean it, run \
-         `maintenance set` first.",
+         `maintenance set` first. Afterwards, release its legacy entry with `maintenance remove NODE UUID`, because \
+         `maintenance unset` also releases other people's holds that have no reference.",
         text.trim_end_matches('.')
     ))
     .traced(RefusedRequest::new(&actor, &node.node, request.into(), holds))

@@ -1,5 +1,8 @@
 //! Changes the maintenance flag and entries, and decides who may see and release them.
 
+use std::collections::BTreeSet;
+
+use apelora_fencing::MemberName;
 use apelora_maintenance::{
     Authority, Denial, Entry, LockedNode, Operation, Plan, RefusedRequest, Scope, Stamp, entry_types, plan,
 };
@@ -7,7 +10,7 @@ use apelora_store::{ChangedNode, NodeColumn, NodeKey};
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
-use super::{App, RequestContext, check_access, store_error};
+use super::{App, RequestContext, check_access, refused_change, store_error};
 use crate::auth::{Caller, CallerKind};
 use crate::authorise::{self, RuleName};
 use crate::baremetal_route::Ident;
@@ -116,6 +119,24 @@ impl App {
         let is_planned = changed.entries.iter().all(|active| active.uuid != entry.uuid);
         let entries = vec![redact_entry(entry, is_planned, &reader, self.now())];
         Ok((NodeEntries { node_uuid: facts.uuid, entries }, changed.is_new))
+    }
+
+    /// Adds a power lock if `admit` accepts the members that are locked at that moment. Such requests run one at a time.
+    pub(crate) async fn add_lock_exclusively(
+        &self,
+        cx: RequestContext<'_>,
+        node_uuid: &str,
+        operation: &Operation,
+        admit: impl Fn(&BTreeSet<MemberName>) -> Result<(), ApiError> + Sync,
+    ) -> Result<Entry, ApiError> {
+        let (key, stamp) = (NodeKey::Uuid(node_uuid.to_owned()), self.stamp());
+        let changed = self.store.change_node_exclusively(&key, &stamp, |row, locked_members| {
+            check_access(cx, node_uuid, cx.rule.into(), &row.node.node)?;
+            admit(locked_members)?;
+            Ok(plan_operation(cx.caller, operation, &row.node, &stamp)?.into())
+        });
+        let changed = changed.await.map_err(|error| refused_change(error, node_uuid, node_uuid))?;
+        changed.entry.ok_or_else(ApiError::internal)
     }
 
     /// Releases one entry (DELETE …/maintenance/{entry}).
@@ -230,16 +251,45 @@ pub(super) fn plan_operation(
         _ => "release",
     };
     let trace = |holds: Vec<&Entry>| RefusedRequest::new(&authority, &current.node, request, holds);
+    let left_in_place = |refused: &[&Entry]| match operation {
+        Operation::ReleaseAll => describe_unreleased(current, refused, &authority),
+        _ => String::new(),
+    };
     let plan = plan(operation, current, &authority, &mut may_release, stamp).map_err(|denial| {
         let Denial::Blocked(blockers) = &denial else { return ApiError::from(denial) };
         let is_blocker = |entry: &&Entry| blockers.iter().any(|blocker| blocker.uuid == entry.uuid);
-        let holds = current.entries.iter().chain(&current.planned).filter(is_blocker).collect();
-        ApiError::from(denial).traced(trace(holds))
+        let holds: Vec<_> = current.entries.iter().chain(&current.planned).filter(is_blocker).collect();
+        ApiError::forbidden(format!("{denial}{}", left_in_place(&holds))).traced(trace(holds))
     })?;
     match machine_accounts::find_forbidden(caller, operation, current, &plan) {
-        Some(entry) => Err(machine_accounts::refusal(caller, current, entry).traced(trace(vec![entry]))),
+        Some(entry) => {
+            let text = machine_accounts::refusal(caller, current, entry) + &left_in_place(&[entry]);
+            Err(ApiError::forbidden(text).traced(trace(vec![entry])))
+        }
         None => Ok(plan),
     }
+}
+
+/// Continues the refusal of an `unset` with the entries that stay although they were not `refused`.
+///
+/// The specification fixes a tenant's refusal word for word, so a tenant is told only of the plain flag.
+fn describe_unreleased(node: &LockedNode, refused: &[&Entry], caller: &Authority) -> String {
+    let is_told =
+        |entry: &&Entry| caller.scope == Some(Scope::System) || entry.entry_type == entry_types::LEGACY;
+    let unreleased: Vec<_> = node
+        .entries
+        .iter()
+        .filter(|entry| !refused.contains(entry))
+        .filter(is_told)
+        .map(|entry| format!("the {} entry {}", entry.entry_type, entry.uuid))
+        .collect();
+    if unreleased.is_empty() {
+        return String::new();
+    }
+    format!(
+        ". Nothing was released, so the node also keeps {}. Release what is yours by its UUID",
+        unreleased.join(", and ")
+    )
 }
 
 /// Whether other people's entries can prevent the operation.

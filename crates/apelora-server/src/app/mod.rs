@@ -196,15 +196,7 @@ impl App {
                 decide(locked)
             })
             .await;
-        match outcome {
-            Ok(changed) => Ok(changed),
-            Err(ChangeError::NotFound) => Err(ApiError::node_not_found(ident)),
-            Err(ChangeError::Refused(refusal)) => Err(refusal),
-            Err(ChangeError::Reserved { host: by }) => {
-                Err(ApiError::Reserved { uuid: uuid.to_owned(), host: by })
-            }
-            Err(other) => Err(change_error(other, uuid)),
-        }
+        outcome.map_err(|error| refused_change(error, ident, uuid))
     }
 }
 
@@ -254,6 +246,16 @@ pub(crate) fn store_error(failure: StoreError) -> ApiError {
             error!(?cause, "the database could not answer");
             ApiError::internal()
         }
+    }
+}
+
+/// Converts the failure to change an existing node, which the caller has named `ident`.
+fn refused_change(error: ChangeError<ApiError>, ident: &str, uuid: &str) -> ApiError {
+    match error {
+        ChangeError::NotFound => ApiError::node_not_found(ident),
+        ChangeError::Refused(refusal) => refusal,
+        ChangeError::Reserved { host } => ApiError::Reserved { uuid: uuid.to_owned(), host },
+        other => change_error(other, uuid),
     }
 }
 

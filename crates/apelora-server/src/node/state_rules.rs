@@ -127,7 +127,7 @@ pub(crate) fn check_deletable(row: &NodeRow, entries: &[Entry]) -> Result<(), Ap
     }
     Err(ApiError::conflict(format!(
         "{}. A hold does not make the node deletable: undeploy it first, or run `maintenance set` to delete it as it \
-         is.",
+         is. The deletion also ends other people's holds.",
         error.text().unwrap_or_default().trim_end_matches('.')
     )))
 }

@@ -12,6 +12,7 @@ const FIRST_SCREEN: &str = "\
 Where to begin:
   apelora status             Is anything down, and is every server protected?
   apelora setup              Protect this host's cluster of Incus or LXD
+  apelora hold list          Which nodes are held out of service, and why?
   apelora demo               Try Apelora on a simulated cluster
   apelora help COMMAND       The options of a command, with examples";
 
@@ -70,6 +71,15 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("Repair s3", "demo heal s3"),
     ("Freeze s3", "demo hang s3"),
     ("Pull the network cable of s3", "demo cut s3"),
+    ("Hold nodes for a change", "hold add n1 n2 --ref CHG-2211 --reason \"row C power\""),
+    ("Which nodes are held, and why?", "hold list"),
+    ("Who holds n1?", "hold show n1"),
+    ("When the change is done", "hold release --ref CHG-2211"),
+    (
+        "Hold a node with a hardware problem",
+        "hold add n1 --type hardware_failure --ref HW-3801 --reason \"disk 3\"",
+    ),
+    ("Release your own operator_hold that has no reference", "hold release n1"),
     ("Which nodes are out of service?", "node list --maintenance"),
     ("Take a node out of service", "node maintenance add n1 --type hardware_failure --reason \"disk 3\""),
     ("Why are nodes out of service?", "node maintenance list --all-nodes"),
@@ -84,10 +94,13 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("Postpone the windows of a change", "node maintenance move --ref CHG-2212 --from \"Sun 22:00\""),
     ("Which windows are planned?", "node maintenance list --planned"),
     ("Which holds may be forgotten?", "node maintenance list --older-than 90d"),
-    ("Release all holds of a node", "node maintenance remove n1 --all"),
+    ("Release all holds of a node, whoever placed them", "node maintenance remove n1 --all"),
     ("Hold the nodes that a file lists", "node maintenance add --nodes-from row-c.txt --type operator_hold"),
     ("Set the plain flag", "node maintenance set n1 --reason \"new firmware\""),
-    ("Return a node to service", "node maintenance unset n1"),
+    (
+        "Return a node to service. This also ends other people's holds without a reference",
+        "node maintenance unset n1",
+    ),
     ("Chosen fields, for a program", "node list --fields name,owner -f json"),
     ("All fields of a node", "node show n1"),
     ("A node for a server outside the cluster", "node create --driver fake-hardware --name n1"),
@@ -116,6 +129,10 @@ const EXAMPLES: &[(&str, &str)] = &[
     (
         "Move its instances away first, and stop those that cannot move",
         "member work start s3 --reason \"BIOS 2.19\" --evacuate",
+    ),
+    (
+        "In a script, only while every server is in service",
+        "member work start s3 --reason kernel --evacuate --if-safe",
     ),
     ("End another person's work", "member work stop s3 --note \"Ada says that she is done\""),
     (

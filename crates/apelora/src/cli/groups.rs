@@ -17,7 +17,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ),
     ("Protect a cluster", &["setup", "bmc", "notify", "enable", "disable", "lease", "network-lease"]),
     ("Keep the hosts alike", &["host", "config"]),
-    ("Work on servers", &["member", "node", "history"]),
+    ("Work on servers", &["member", "hold", "node", "history"]),
     ("Control access", &["login", "logout", "user", "policy", "https"]),
     ("Run the services", &["server", "worker", "agent", "db"]),
     ("Run beside an Ironic", &["adopt", "gateway"]),

@@ -271,7 +271,7 @@ pub(crate) struct MaintenanceListArgs {
 }
 
 /// Selects entries by their fields.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct EntryFilterArgs {
     /// Only entries of the user with this name or id
     #[arg(long, value_name = "USER")]

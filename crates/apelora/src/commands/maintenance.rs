@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use apelora_client::api::{EntryFilter, MaintenanceEntry, Member, NodeEntry};
 use apelora_client::{Client, ClientError, Node};
-use apelora_maintenance::entry_types::POWER_LOCK;
+use apelora_maintenance::entry_types::{self, POWER_LOCK};
 use serde_json::json;
 
 use super::{
@@ -142,17 +142,8 @@ pub(super) fn warn_if_not_power_locked(client: &Client, nodes: &[String], format
     if format != Format::Text {
         return;
     }
-    // Only operators can see and lock members. For other users, the request fails and they get no warning.
-    let unlocked = api_client::block_on(async {
-        let members = client.members().await?.members;
-        let selected = read_nodes(client, nodes, &[]).await?;
-        let uuids: HashSet<_> = selected.iter().filter_map(|node| node.text("uuid")).collect();
-        let needs_warning = |member: &Member| {
-            !member.held && member.node_uuid.as_deref().is_some_and(|uuid| uuids.contains(uuid))
-        };
-        Ok(members.into_iter().filter(needs_warning).map(|member| member.name).collect::<Vec<_>>())
-    });
-    let names = unlocked.unwrap_or_default();
+    let unlocked = members_of(client, nodes).into_iter().filter(|member| !member.held);
+    let names: Vec<_> = unlocked.map(|member| member.name).collect();
     if let Some(first) = names.first() {
         print_message(&printable(&format!(
             "This does not keep {} from being switched off after a failure: only the type {POWER_LOCK} does. Before you work on \
@@ -160,4 +151,28 @@ pub(super) fn warn_if_not_power_locked(client: &Client, nodes: &[String], format
             names.join(", ")
         )));
     }
+}
+
+/// Returns the cluster members among `nodes`. Only operators can see members, so other users get none.
+pub(super) fn members_of(client: &Client, nodes: &[String]) -> Vec<Member> {
+    let found = api_client::block_on(async {
+        let mut members = client.members().await?.members;
+        let selected = read_nodes(client, nodes, &[]).await?;
+        let uuids: HashSet<_> = selected.iter().filter_map(|node| node.text("uuid")).collect();
+        members.retain(|member| member.node_uuid.as_deref().is_some_and(|uuid| uuids.contains(uuid)));
+        Ok(members)
+    });
+    found.unwrap_or_default()
+}
+
+/// Fails unless `name`, the value of `--type`, is an entry type.
+pub(super) fn require_known_type(name: &str) -> Result<(), CommandError> {
+    if entry_types::find(name).is_some() {
+        return Ok(());
+    }
+    let known: Vec<_> = entry_types::TYPES.iter().map(|known| known.name).collect();
+    Err(CommandError::usage(format_args!(
+        "--type: there is no type {name:?}; give one of {}",
+        known.join(", ")
+    )))
 }

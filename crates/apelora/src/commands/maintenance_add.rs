@@ -1,7 +1,5 @@
 //! `apelora node maintenance add`: holds nodes, plans windows, and amends the caller's own holds.
 
-use std::io::IsTerminal as _;
-
 use apelora_client::api::{MaintenanceEntry, NewMaintenanceEntry};
 use apelora_client::{Client, ClientError};
 use apelora_maintenance::entry_types::{self, POWER_LOCK, SCHEDULED_WINDOW};
@@ -21,11 +19,14 @@ use crate::config::EnvVars;
 use crate::human_time::{Period, short_utc};
 use crate::output::{Format, print, print_message, terminal_width};
 use crate::printable::printable;
-use crate::system;
 use crate::table::render_fields;
+use crate::{prompt, system};
 
 const WINDOW_NOTE: &str = "A window ends by itself, even during work. Where Ironic manages the node, it then switches the \
                            server on again. For work on hardware, also add a power_lock.";
+
+const UNSET_NOTE: &str = "This hold has no reference, so a plain `maintenance unset` can release it. Operators can prevent \
+                          that with --ref.";
 
 /// What became of the request on one node.
 enum Added {
@@ -49,7 +50,7 @@ pub(super) fn run(args: MaintenanceAddArgs, environment: EnvVars) -> Result<(), 
     let period = context.period(args.from.as_deref(), args.until.as_deref(), context.now);
     let period = period.map_err(CommandError::usage)?;
     if let Err(doubt) = context.check_passed_start(args.from.as_deref(), args.until.as_deref(), period) {
-        if std::io::stdin().is_terminal() {
+        if prompt::is_attended() {
             return Err(CommandError::usage(doubt));
         }
         print_message("warning: --from has no date, and has just passed, so it means the next such time");
@@ -60,22 +61,28 @@ pub(super) fn run(args: MaintenanceAddArgs, environment: EnvVars) -> Result<(), 
     let is_single = nodes.len() == 1 && selection == NodeSelectionArgs::default() && !dry_run;
     let nodes = maintenance_bulk::select(&client, nodes, selection)?;
     api_client::block_on(client.require_support_for(&request))?;
-    let result = match nodes.as_slice() {
+    let (result, has_hold) = match nodes.as_slice() {
         [node] if is_single => {
             print_added(format, api_client::block_on(add(&client, node, &request))?)?;
-            Ok(())
+            (Ok(()), true)
         }
         _ => {
             let change = async |node: &str| match dry_run {
                 true => preview(&client, node, &request).await,
                 false => Ok(node_result(node, add(&client, node, &request).await?)),
             };
-            maintenance_bulk::exit(&maintenance_bulk::run(format, &nodes, dry_run, change)?)
+            let results = maintenance_bulk::run(format, &nodes, dry_run, change)?;
+            let has_hold =
+                |node: &NodeResult| !matches!(node.result, NodeOutcome::Refused | NodeOutcome::NotTried);
+            (maintenance_bulk::exit(&results), results.iter().any(has_hold))
         }
     };
     if format == Format::Text {
         let note = (request.entry_type == SCHEDULED_WINDOW).then_some(WINDOW_NOTE);
-        context.in_local_time(period).as_deref().into_iter().chain(note).for_each(print_message);
+        let is_exposed =
+            has_hold && entry_types::is_released_by_unset(&request.entry_type, request.reference.is_some());
+        let notes = note.into_iter().chain(is_exposed.then_some(UNSET_NOTE));
+        context.in_local_time(period).as_deref().into_iter().chain(notes).for_each(print_message);
     }
     match request.entry_type.as_str() {
         _ if dry_run => {}

@@ -2,7 +2,7 @@
 
 use apelora_client::api::{EntryFilter, MaintenanceEntry, NodeEntry};
 use apelora_client::{Client, ClientError};
-use apelora_maintenance::entry_types::{self, FAULT};
+use apelora_maintenance::entry_types::FAULT;
 use apelora_maintenance::json::{format_iso, parse_iso};
 use time::PrimitiveDateTime;
 
@@ -69,13 +69,7 @@ fn to_filter(
     now: PrimitiveDateTime,
 ) -> Result<EntryFilter, CommandError> {
     let EntryFilterArgs { author, older_than, entry_type, reference, text, overdue, planned } = args;
-    if let Some(name) = entry_type.as_deref().filter(|name| entry_types::find(name).is_none()) {
-        let known: Vec<_> = entry_types::TYPES.iter().map(|known| known.name).collect();
-        return Err(CommandError::usage(format_args!(
-            "--type: there is no type {name:?}; give one of {}",
-            known.join(", ")
-        )));
-    }
+    entry_type.as_deref().map(maintenance::require_known_type).transpose()?;
     let before = older_than.map(|age| {
         let before = now.truncate_to_second().checked_sub(age).filter(|before| before.year() > 0);
         before

@@ -1,17 +1,20 @@
 //! `apelora node maintenance remove|unset`: releases entries, cancels planned windows, and says what remains.
 
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal as _};
 
-use apelora_client::api::{EntryFilter, MaintenanceEntry, NodeEntry};
+use apelora_client::api::{EntryFilter, MaintenanceEntry, Member, NodeEntry};
 use apelora_client::{Client, ClientError};
+use apelora_fencing::foreign_text::shell_quote;
+use apelora_maintenance::entry_types::{OPERATOR_HOLD, POWER_LOCK};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::api_client;
 use super::earlier_release::Matching;
 use super::entry_text::{describe, describe_all};
-use super::maintenance::{entries_and_windows, if_readable, of_all_nodes, similar_references};
+use super::maintenance::{
+    entries_and_windows, if_readable, members_of, of_all_nodes, require_known_type, similar_references,
+};
 use super::maintenance_bulk::{self, NodeOutcome, NodeResult};
 use super::maintenance_preview::Preview;
 use crate::cli::{MaintenanceRemoveArgs, NodeArgs, NodeSelectionArgs};
@@ -32,6 +35,8 @@ enum Wanted {
     Uuid(Uuid),
     /// The entries and planned windows with these values.
     Matching(Matching),
+    /// The caller's own entries of this type that have no reference.
+    Own(String),
 }
 
 impl Wanted {
@@ -39,6 +44,9 @@ impl Wanted {
         match self {
             Self::All => !entry.is_planned(),
             Self::Uuid(uuid) => entry.uuid == uuid.to_string(),
+            Self::Own(entry_type) => {
+                entry.own == Some(true) && entry.entry_type == *entry_type && entry.reference().is_none()
+            }
             Self::Matching(values) => {
                 values.includes(entry.reference(), entry.reason.as_deref(), &entry.entry_type)
             }
@@ -60,6 +68,23 @@ pub(super) fn unset(args: NodeArgs, environment: EnvVars) -> Result<(), CommandE
 }
 
 pub(super) fn run(args: MaintenanceRemoveArgs, environment: EnvVars) -> Result<(), CommandError> {
+    release(args, None, environment)
+}
+
+/// `apelora hold release`, which also accepts nodes alone.
+pub(super) fn release_holds(args: MaintenanceRemoveArgs, environment: EnvVars) -> Result<(), CommandError> {
+    let names_entry = matches!(args.nodes.as_slice(), [_, entry] if Uuid::parse_str(entry).is_ok());
+    let own_type = args.entry_type.clone().unwrap_or_else(|| OPERATOR_HOLD.to_owned());
+    require_known_type(&own_type)?;
+    release(args, Some(own_type).filter(|_| !names_entry), environment)
+}
+
+/// If the arguments select no entries, `own_type` selects the caller's own holds of that type.
+fn release(
+    args: MaintenanceRemoveArgs,
+    own_type: Option<String>,
+    environment: EnvVars,
+) -> Result<(), CommandError> {
     let MaintenanceRemoveArgs {
         nodes,
         selection,
@@ -98,6 +123,10 @@ pub(super) fn run(args: MaintenanceRemoveArgs, environment: EnvVars) -> Result<(
             Wanted::All
         }
         _ if all => Wanted::All,
+        _ if let Some(entry_type) = own_type => {
+            api_client::block_on(client.require_maintenance_1_1("a release by node alone"))?;
+            Wanted::Own(entry_type)
+        }
         [node, entry] if only_named && !dry_run => {
             return release_one(&client, format, node, entry, note.as_deref());
         }
@@ -109,7 +138,10 @@ pub(super) fn run(args: MaintenanceRemoveArgs, environment: EnvVars) -> Result<(
         _ => return Err(CommandError::usage(WHAT_TO_GIVE)),
     };
     let nodes = maintenance_bulk::select(&client, nodes, selection)?;
-    if !yes && !dry_run && io::stdin().is_terminal() && io::stderr().is_terminal() {
+    if matches!(&wanted, Wanted::Own(entry_type) if entry_type == POWER_LOCK) {
+        refuse_members(&client, &nodes)?;
+    }
+    if !yes && !dry_run && prompt::is_attended() {
         confirm_if_shared(&client, &wanted, &nodes)?;
     }
     let release = Release { wanted, note, dry_run };
@@ -123,7 +155,13 @@ pub(super) fn run(args: MaintenanceRemoveArgs, environment: EnvVars) -> Result<(
     match &release.wanted {
         Wanted::All => return Ok(()),
         Wanted::Uuid(_) => {}
-        Wanted::Matching(_) if results.iter().all(NodeResult::is_free) => return Ok(()),
+        Wanted::Own(_) | Wanted::Matching(_) if results.iter().all(NodeResult::is_free) => return Ok(()),
+        Wanted::Own(entry_type) => {
+            return Err(CommandError::escaped(format_args!(
+                "nothing was released, because you have no {entry_type} without a reference there. `apelora hold show NODE` \
+                 lists the holds, and `apelora hold release NODE UUID` ends one. If it is someone else's, ask them first"
+            )));
+        }
         Wanted::Matching(matching) => {
             for node in &nodes {
                 if api_client::block_on(matching.has_ended(&client, Some(node)))? {
@@ -138,6 +176,17 @@ pub(super) fn run(args: MaintenanceRemoveArgs, environment: EnvVars) -> Result<(
          hold with a reference needs --ref"
             .to_owned(),
     ))
+}
+
+/// Fails if a node is a cluster member, which could be powered off while it boots if it lost its power lock.
+fn refuse_members(client: &Client, nodes: &[String]) -> Result<(), CommandError> {
+    let members = members_of(client, nodes);
+    let Some(Member { name, .. }) = members.first() else { return Ok(()) };
+    Err(CommandError::escaped(format_args!(
+        "nothing was released, because {name} is a cluster member. `apelora member work stop {}` first checks that it is \
+         back, and then ends your power lock",
+        shell_quote(name)
+    )))
 }
 
 /// Fails unless each argument of `remove --all` is a node. Another word probably means a single entry, and
@@ -304,7 +353,16 @@ impl Release {
 fn release_all(client: &Client, format: Format, node: &str, json: Value) -> Result<(), CommandError> {
     let before = api_client::block_on(async {
         let before = if_readable(entries_and_windows(client, node).await)?;
-        client.clear_maintenance(node).await.map(|()| before)
+        match client.clear_maintenance(node).await {
+            Err(ClientError::Refused(mut refusal)) if refusal.status == 403 => {
+                if let Some(holds) = describe_all(before.iter().flatten().filter(|entry| !entry.is_planned()))
+                {
+                    refusal.message.push_str(&format!(". The node is still held by {holds}"));
+                }
+                Err(ClientError::Refused(refusal))
+            }
+            cleared => cleared.map(|()| before),
+        }
     })?;
     let parts = before.map(|before| before.into_iter().partition::<Vec<_>, _>(|entry| !entry.is_planned()));
     let lines = match &parts {

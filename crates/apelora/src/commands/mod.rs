@@ -22,6 +22,7 @@ mod fence;
 mod galera;
 mod gateway;
 mod history;
+mod hold;
 mod host;
 mod https;
 mod incident;
@@ -93,6 +94,7 @@ pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), CommandError> {
         Command::Demo { .. } => Err(CommandError::Failed(
             "this program was built without the demo; `cargo run --release -- demo` in Apelora's sources runs it".to_owned(),
         )),
+        Command::Hold(command) => hold::run(*command, environment),
         Command::Node(command) => node::run(*command, environment),
         Command::History(command) => history::run(command, environment),
         Command::User(command) => user::run(*command, environment),

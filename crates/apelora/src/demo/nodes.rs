@@ -117,7 +117,7 @@ pub(crate) fn entries(now: PrimitiveDateTime) -> Vec<(&'static str, i64, Operati
         (
             "rack2-n2",
             4,
-            hold(HARDWARE_FAILURE, "GPU 5 falls off the bus under load, see HW-3801"),
+            with_reference("HW-3801", new_entry(HARDWARE_FAILURE, "GPU 5 falls off the bus under load")),
             operator(),
         ),
         ("rack3-n2", 12, hold(HARDWARE_FAILURE, "fan 2 at 40 % speed"), operator()),

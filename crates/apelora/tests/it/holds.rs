@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::command::{CommandOutput, apelora};
 use crate::nodes::sql;
 use crate::running::{request, until};
-use crate::terminal::{run_in_terminal, terminal, widest};
+use crate::terminal::{read_until, run_in_terminal, terminal, widest};
 use crate::work::Operators;
 
 /// A server with the nodes `n1` to `n3`. The account `robot` is a machine account.
@@ -474,11 +474,12 @@ fn a_start_that_has_just_passed_is_refused_to_a_person_and_means_tomorrow_to_a_s
     let add = "node maintenance add n1 --type scheduled_window --until 4h -f json --from";
     let arguments: Vec<&str> = add.split(' ').chain([from.as_str()]).collect();
 
-    let (_person, input) = terminal(80);
+    let (mut person, input) = terminal(80);
     let mut command = apelora(site.0.server().dir.path(), &site.0.login("anna"), &arguments);
-    let refused = command.stdin(input).output().unwrap();
+    let refused = command.stdin(input.try_clone().unwrap()).stderr(input).output().unwrap();
+    drop(command);
     assert_eq!(refused.status.code(), Some(2), "{refused:?}");
-    assert_says(&String::from_utf8(refused.stderr).unwrap(), &["(at once)", "(next time)"]);
+    assert_says(&read_until(&mut person, ""), &["(at once)", "(next time)"]);
     assert_eq!(site.holds("--planned"), "");
 
     let planned = site.0.ok("anna", &arguments);
@@ -523,5 +524,57 @@ fn a_power_lock_warns_of_work_that_ironic_has_begun() {
             warning.contains("at work on n1 (clean wait)") && warning.matches("at work").count() == 1,
             "{warning}"
         );
+    }
+}
+
+#[test]
+fn hold_commands_release_only_what_is_selected() {
+    let Site(site) = Site::start();
+    let hold = |user, line: &str, code| {
+        let output = site.run(user, &Vec::from_iter(["hold"].into_iter().chain(line.split(' '))));
+        assert_eq!(output.code, code, "{line}: {output:?}");
+        output
+    };
+    let plain = hold("anna", "add n1 --reason fans", 0);
+    assert!(
+        plain.out.contains("operator_hold") && plain.err.contains("`maintenance unset` can release it"),
+        "{plain:?}"
+    );
+    assert!(!hold("ben", "add n1 n2 --ref CHG-1", 0).err.contains("unset"));
+    hold("ben", "add n3 --type hardware_failure", 0);
+    let count = |line| hold("anna", line, 0).json().as_array().unwrap().len();
+    assert_eq!(
+        [count("list -f json"), count("list --ref CHG-1 -f json"), count("show n1 -f json")],
+        [4, 2, 2]
+    );
+
+    // Nodes alone select neither someone else's hold nor one with a reference.
+    assert!(hold("ben", "release n1 n2", 1).err.contains("ask them first"));
+    hold("anna", "release n3 --type hardware_failure", 1);
+    assert!(hold("anna", "release n1", 0).out.contains("still held by ben"));
+    hold("ben", "release n3 --type hardware_failure", 0);
+    let uuid = text(&hold("ben", "show n2 -f json", 0).json()[0]["uuid"]);
+    hold("ben", &format!("release n2 {uuid}"), 0);
+    hold("ben", "release --ref CHG-1", 0);
+    assert_eq!(count("list -f json"), 0);
+    hold("anna", "release n1", 0);
+    assert!(hold("anna", "release n1 --type hardware-failure", 2).err.contains("there is no type"));
+    assert!(hold("anna", "add n1 n9", 1).err.contains("`maintenance unset` can release it"));
+}
+
+#[test]
+fn refused_unset_names_what_it_leaves() {
+    let site = Site::start();
+    site.run("robot", "set n1 --reason job", 0);
+    site.run("anna", "add n1 --type hardware_failure --reason memory", 0);
+    let machine = site.run("robot", "unset n1", 1).err;
+    site.run("anna", "add n1 --type operator_hold --ref CHG-1", 0);
+    for refusal in [machine, site.run("ben", "unset n1", 1).err] {
+        for part in [
+            "also keeps the legacy entry",
+            "still held by robot (legacy: job), anna (hardware_failure: memory)",
+        ] {
+            assert!(refusal.contains(part), "{part} in {refusal}");
+        }
     }
 }
