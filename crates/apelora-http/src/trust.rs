@@ -48,6 +48,14 @@ impl Trust {
     pub fn pinned_leaf_file(path: &Path) -> Result<Self, PinFileError> {
         Ok(Self::PinnedLeaf(pinned_certificates(path)?.iter().map(|der| sha256(der)).collect()))
     }
+
+    /// Loads the file of a [`Trust::CaFile`] as each connection does.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read, or has an invalid certificate or none.
+    pub fn check_ca_file(path: &Path) -> Result<(), TlsRefusal> {
+        file_roots(path).map(drop)
+    }
 }
 
 /// The file of pinned server certificates cannot be used.

@@ -87,7 +87,7 @@ pub fn audit(viewer: &Viewer, trail: &AuditTrail, filter: &AuditFilter) -> Strin
                     a.button href=(filter.url(Section::Audit.url(), &[("marker", &last.seq.to_string())], false)) { "Older" }
                 }
                 @for (format, name) in FORMATS {
-                    a.button href=(filter.url("/apelora/v1/audit", &[("sort_dir", "desc"), ("format", format)], false)) {
+                    a.button href=(filter.url("/ui/export/audit", &[("sort_dir", "desc"), ("format", format)], false)) {
                         "Newest 1,000 as " (name)
                     }
                 }

@@ -51,7 +51,7 @@ pub fn availability(viewer: &Viewer, all: &Availability, query: &str) -> String 
             "stopped counts only until Apelora saw that."
         }
         nav.actions aria-label="Export" {
-            a.button href={ "/apelora/v1/availability?format=csv&days=" (days) } download={ "availability-" (days) "-days.csv" } {
+            a.button href={ "/ui/export/availability?format=csv&days=" (days) } download={ "availability-" (days) "-days.csv" } {
                 "These " (days) " days as CSV"
             }
         }

@@ -16,7 +16,7 @@ use apelora_maintenance::json::parse_iso;
 use maud::{Markup, html};
 
 use crate::incidents::incident_url;
-use crate::lock_text::fencing_verb;
+use crate::lock_text::expected_fencing_verb;
 use crate::text::{count, prose, sentence, server_url, url_encode};
 use crate::time_format::PageTime;
 use crate::{documents, network_lease};
@@ -201,7 +201,7 @@ fn fencing_step(detail: &MemberDetail) -> FailureStep {
         MemberState::Booting => step(InProgress, "Booting, or hanging", None),
         _ if member.held => step(Stuck, "Locked, and not proven off", None),
         _ if condition.will_be_switched_off => {
-            step(InProgress, format!("Is {} unless it comes back", fencing_verb(member)), None)
+            step(InProgress, format!("Is {} unless it comes back", expected_fencing_verb(member)), None)
         }
         _ => step(Stuck, "Not proven off", None),
     }

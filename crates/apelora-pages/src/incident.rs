@@ -50,7 +50,7 @@ pub fn incident(viewer: &Viewer, detail: &IncidentDetail, status: Option<&Status
                 pre.report tabindex="0" { (markdown(detail)) }
             }
             p.links {
-                a href={ "/apelora/v1/incidents/" (url_encode(&incident.id)) } { "As JSON" } " "
+                a href={ "/ui/export/incidents/" (url_encode(&incident.id)) } { "As JSON" } " "
                 @if incident.is_of_cluster() {
                     a href=(Section::Audit.url()) { "The audit trail" }
                 } @else {

@@ -5,7 +5,6 @@
 use apelora_maintenance::{Entry, LockedNode, Operation, Outcome, Plan, entry_types};
 
 use crate::auth::Caller;
-use crate::error::ApiError;
 
 /// Finds an entry that a machine account would release or cancel, and that is neither `legacy` nor its own.
 pub(crate) fn find_forbidden<'a>(
@@ -23,9 +22,9 @@ pub(crate) fn find_forbidden<'a>(
     entries.iter().chain(windows).find(|entry| !may_release(caller, entry))
 }
 
-/// Returns the 403 for an entry from [`find_forbidden`].
-pub(crate) fn refusal(caller: &Caller, locked: &LockedNode, entry: &Entry) -> ApiError {
-    ApiError::forbidden(format!(
+/// Returns the message of the 403 for an entry from [`find_forbidden`].
+pub(crate) fn refusal(caller: &Caller, locked: &LockedNode, entry: &Entry) -> String {
+    format!(
         "Cannot release maintenance entry {} (type {}, scope {}) of node {}: the user {} is in machine_accounts and can \
          release only legacy entries and its own holds. A person must release this one",
         entry.uuid,
@@ -37,7 +36,7 @@ pub(crate) fn refusal(caller: &Caller, locked: &LockedNode, entry: &Entry) -> Ap
         } else {
             format!("{} ({})", caller.name, caller.user)
         },
-    ))
+    )
 }
 
 /// Whether this setting lets the caller release the entry. Policy and floor apply too.

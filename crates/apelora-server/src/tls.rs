@@ -7,8 +7,8 @@ use std::time::Duration;
 use apelora_http::pem;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::ring::default_provider;
+use tokio_rustls::rustls::{self, ServerConfig};
 use tokio_rustls::server::TlsStream;
 use zeroize::Zeroizing;
 
@@ -56,6 +56,16 @@ impl fmt::Debug for Tls {
     }
 }
 
+impl TlsFiles {
+    /// Loads the files as the server does when it starts.
+    ///
+    /// # Errors
+    /// Fails if either file is unusable, or if they do not belong together.
+    pub fn check(&self) -> Result<(), String> {
+        acceptor(self).map(drop)
+    }
+}
+
 fn acceptor(files: &TlsFiles) -> Result<TlsAcceptor, String> {
     let TlsFiles { cert, key } = files;
     let bad_cert = |e: &dyn fmt::Display| format!("tls_cert: cannot use {}: {e}", cert.display());
@@ -68,7 +78,10 @@ fn acceptor(files: &TlsFiles) -> Result<TlsAcceptor, String> {
         .map_err(|e| e.to_string())?
         .with_no_client_auth()
         .with_single_cert(chain, private)
-        .map_err(|e| bad_key(&e))?;
+        .map_err(|error| match error {
+            rustls::Error::InvalidCertificate(cause) => bad_cert(&format_args!("it is damaged ({cause})")),
+            other => bad_key(&other),
+        })?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(TlsAcceptor::from(Arc::new(config)))
 }

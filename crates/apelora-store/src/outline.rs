@@ -1,7 +1,7 @@
 //! What a restore must know of a database or a backup before it replaces anything.
 
 use std::collections::BTreeSet;
-use std::io::{self, BufRead};
+use std::io::{self, BufRead, Read as _};
 
 use apelora_fencing::worker_report::WorkerReport;
 use apelora_sharing::Head;
@@ -22,6 +22,9 @@ pub struct Outline {
     /// Each hold as "TYPE on NODE", with its UUID.
     pub holds: BTreeSet<(String, String)>,
 }
+
+/// How much of a dump is checked before the rest is read.
+const HEADER_BYTES: u64 = 512;
 
 const CONFIGURATION: &str = "apelora_configuration";
 const WORKER: &str = "apelora_worker";
@@ -55,7 +58,13 @@ impl Outline {
     ///
     /// # Errors
     /// Fails if the dump is incomplete, or not one of Apelora's database.
-    pub fn of_dump(dump: impl BufRead) -> io::Result<Self> {
+    pub fn of_dump(mut dump: impl BufRead) -> io::Result<Self> {
+        let mut header = Vec::new();
+        dump.by_ref().take(HEADER_BYTES).read_to_end(&mut header)?;
+        if !is_dump_header(&header) {
+            return Err(io::Error::other("it is empty, damaged or no backup"));
+        }
+        let dump = header.as_slice().chain(dump);
         let (mut outline, mut table, mut is_ours, mut is_complete) = (Self::default(), None, false, false);
         for line in dump.split(b'\n') {
             let line = line?;
@@ -79,6 +88,14 @@ impl Outline {
             (true, true) => Ok(outline),
         }
     }
+}
+
+/// Whether a file that begins with `header` can be a dump. It begins with comments, unless it was edited.
+fn is_dump_header(header: &[u8]) -> bool {
+    let starts = ["--", "/*", "SET", "USE", "DROP", "CREATE", "INSERT"];
+    starts.iter().any(|start| header.trim_ascii_start().starts_with(start.as_bytes()))
+        && header.contains(&b'\n')
+        && !header.contains(&0)
 }
 
 /// Returns the strings in a line of a dump. Those that matter are JSON, so they have no control characters.
@@ -137,6 +154,13 @@ INSERT INTO `nodes` VALUES
 (1,'{\"host\":{\"name\":\"extra\"}}');
 -- Dump completed on 2027-01-15
 "#;
+
+    #[test]
+    fn other_file_is_refused_from_its_header() {
+        for byte in [0, b'a', b'-', b'\n'] {
+            assert!(Outline::of_dump(io::BufReader::new(io::repeat(byte))).is_err(), "{byte}");
+        }
+    }
 
     #[test]
     fn a_dump_names_its_installation_and_workers() {

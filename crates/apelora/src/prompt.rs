@@ -1,14 +1,38 @@
 //! Asks the user for input on the terminal.
 
-use std::io::{self, IsTerminal as _, Write as _};
+use std::fs::File;
+use std::io::{self, IsTerminal as _, Write};
 use std::path::Path;
 
-use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcgetsid, tcsetattr};
 
 use crate::command_error::CommandError;
+use crate::output::print_message;
 
 /// Maximum size of an answer or a secret in bytes.
 pub(crate) const ANSWER_MAX: u64 = 64 << 10;
+
+/// Whether an operator reads the messages and can answer. A question that 0.2.0 did not ask needs this.
+///
+/// A script that was started from a terminal inherits its input, but may send its messages to a log.
+pub(crate) fn is_attended() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
+/// Opens the controlling terminal, if it has the input while standard error is redirected.
+fn bypassed_terminal() -> Option<File> {
+    let is_redirected = !io::stderr().is_terminal() && tcgetsid(io::stdin()).is_ok();
+    is_redirected.then(|| File::options().write(true).open("/dev/tty").ok())?
+}
+
+/// Prints a message that the operator needs to answer the next question, so it also appears where that is asked.
+pub(crate) fn explain(message: &str) {
+    print_message(message);
+    if let Some(mut terminal) = bypassed_terminal() {
+        // The question fails on a broken terminal too.
+        let _ = writeln!(terminal, "{message}");
+    }
+}
 
 /// Returns the `--reason` argument, or prompts the user with `question` if it is missing.
 pub(crate) fn reason(argument: Option<String>, question: &str) -> Result<String, CommandError> {
@@ -24,10 +48,12 @@ pub(crate) fn missing_reason_error() -> CommandError {
     CommandError::usage("standard input is not a terminal; give the reason as --reason TEXT")
 }
 
-/// Reads the only line of the file that `flag` names. `-` is standard input.
+/// Reads the only line of the file that `flag` names. `-` is standard input, which a terminal does not echo.
 pub(crate) fn only_line(flag: &str, file: &Path) -> Result<String, CommandError> {
     let invalid = |problem: &str| CommandError::usage(format_args!("{flag} {}: {problem}", file.display()));
-    let text = if file == Path::new("-") {
+    let text = if file == Path::new("-") && io::stdin().is_terminal() {
+        Ok(ask_hidden(&format!("{flag} (not shown):"))?.unwrap_or_default())
+    } else if file == Path::new("-") {
         apelora_text::read(io::stdin().lock(), ANSWER_MAX)
     } else {
         apelora_text::read_file(file, ANSWER_MAX)
@@ -51,7 +77,10 @@ pub(crate) fn is_yes(question: &str) -> Result<bool, CommandError> {
 
 /// Asks a question and returns the answer, or `None` at the end of the input.
 pub(crate) fn ask_line(question: &str) -> Result<Option<String>, CommandError> {
-    let mut out = io::stderr().lock();
+    let mut out: Box<dyn Write> = match bypassed_terminal() {
+        Some(terminal) => Box::new(terminal),
+        None => Box::new(io::stderr()),
+    };
     write!(out, "{question} ")?;
     out.flush()?;
     let line = read_line()?;

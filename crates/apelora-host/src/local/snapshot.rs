@@ -158,13 +158,20 @@ pub(crate) fn needed_files(
     let names = config::file_settings().filter(|name| !OWN_SETTINGS.contains(name));
     let mut paths: BTreeSet<_> = names.filter_map(|name| settings.get(name)).collect();
     paths.remove("system");
+    paths.extend(bmc_ca_files(map));
+    paths.into_iter().map(|path| installation.state_folder().join(path)).collect()
+}
+
+/// Returns the CA files that a valid BMC map names.
+pub(crate) fn bmc_ca_files(map: Option<&[u8]>) -> BTreeSet<String> {
     let map = map.and_then(|map| BmcMap::parse(map, &[]).ok());
+    let mut paths = BTreeSet::new();
     for entry in map.iter().flat_map(BmcMap::iter).flat_map(|(_, entry)| entry.with_fallback()) {
         if let Access::Redfish { ca_file, .. } | Access::Maas { ca_file, .. } = &entry.access {
             paths.extend(ca_file.clone());
         }
     }
-    paths.into_iter().map(|path| installation.state_folder().join(path)).collect()
+    paths
 }
 
 /// The files that a configuration needs and does not hold. Each host must have its own copy.

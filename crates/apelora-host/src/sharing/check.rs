@@ -10,7 +10,7 @@ use apelora_worker::secret::PASSWORDS_FILE;
 
 use super::draft::Scratch;
 use super::state::{database_of, is_in_files, new_identity};
-use super::{https, network_lease};
+use super::{file_check, https, network_lease};
 use crate::command_error::CommandError;
 use crate::config::{self, Installation};
 use crate::local::files::{Files, Readers};
@@ -37,6 +37,7 @@ pub(crate) fn check(files: &Files, before: &Items, after: &Items) -> Result<(), 
         ));
     }
     check_files(installation, &settings, before, after)?;
+    file_check::check_change(files, &settings, before, after)?;
     let has_others = before.keys().filter(|key| matches!(key, Key::Host(_))).count() > 1;
     let (lacked, lacks) = (missing_passwords(installation, before), missing_passwords(installation, after));
     // A site whose map lacks a password already may give new ones to the worker in another way.
@@ -80,8 +81,9 @@ pub fn check_files(
     after: &Items,
 ) -> Result<(), CommandError> {
     let changed = |setting| {
-        let key =
-            file_key(installation, settings, setting).filter(|key| before.get(key) != after.get(key))?;
+        let is_newly_named = Settings::of(before).get(setting) != Settings::of(after).get(setting);
+        let key = file_key(installation, settings, setting)
+            .filter(|key| is_newly_named || before.get(key) != after.get(key))?;
         Some((content(after, &key)?, key))
     };
     if let Some((map, key)) = changed("bmc_map") {

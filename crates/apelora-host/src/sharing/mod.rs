@@ -21,6 +21,7 @@ mod changes;
 pub mod check;
 pub mod differences;
 pub mod draft;
+pub mod file_check;
 pub mod gate;
 pub mod https;
 pub mod install;

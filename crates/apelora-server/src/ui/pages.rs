@@ -78,6 +78,9 @@ pub(super) fn routes(api: &Api, apis: Router, document: &[u8]) -> Router {
         .route("/ui/nodes/{node}", get(node).post(forms::node))
         .route("/ui/audit", get(audit))
         .route("/ui/settings", get(settings::show).post(settings::change))
+        .route("/ui/export/audit", get(export))
+        .route("/ui/export/availability", get(export))
+        .route("/ui/export/incidents/{incident}", get(export))
         .route("/ui/api", get(api_reference))
         .route("/ui", get(async || Success::see_other(START_PAGE)))
         .route("/ui/{*path}", get(async || ApiError::not_found("This page does not exist.")))
@@ -369,6 +372,12 @@ async fn audit(page: PageRequest) -> Result<Success, ApiError> {
         }
         Err(error) => Err(error),
     }
+}
+
+/// Serves a response of the cluster API below `/ui/`, because browsers send the session cookie only there.
+async fn export(page: PageRequest) -> Result<Success, ApiError> {
+    let resource = page.path().trim_start_matches("/ui/export/");
+    page.call(Method::GET, &format!("/apelora/v1/{resource}?{}", page.query()), None).await
 }
 
 async fn api_reference(page: PageRequest) -> Success {

@@ -180,7 +180,7 @@ fn is_confirmed(
              was written"
         ))),
         None if io::stdin().is_terminal() => {
-            print_message(COMPARE);
+            prompt::explain(COMPARE);
             let answer = prompt::ask(&format!("Is it the same? Type yes to pin it in {}:", path.display()))?;
             if answer == "yes" { Ok(true) } else { Err(CommandError::escaped("nothing was written")) }
         }

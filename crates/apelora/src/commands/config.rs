@@ -22,6 +22,7 @@ use crate::printable::printable;
 use crate::prompt;
 use crate::sharing::check::check_settings;
 use crate::sharing::differences::describe;
+use crate::sharing::file_check::check_named_files;
 use crate::sharing::install::{Install, readers_of};
 use crate::sharing::link::Agents;
 use crate::sharing::protocol::Change;
@@ -144,6 +145,7 @@ fn set(
         return print_line("Nothing needs to be changed.");
     }
     check_settings(files, &after, &apelora_sharing::Items::new())?;
+    check_named_files(files, &after, &apelora_sharing::Items::new(), |setting| setting == name)?;
     files.change_settings(|settings| settings.clone_from(&after))?;
     let edits = Edits::from([(Key::Setting(name.to_owned()), None)]);
     readers_of(&edits, &after, files).into_iter().try_for_each(programs::renew)?;
@@ -221,7 +223,7 @@ fn undo(files: &Files, to: Option<u64>, is_confirmed: bool) -> Result<(), Comman
         return print_line("Nothing needs to be changed.");
     }
     print_line(&printable(&format!("All hosts return to version {number}, which {}.", changes.join("; "))))?;
-    setup::confirm(is_confirmed)?;
+    setup::confirm_if_attended(is_confirmed)?;
     state.set_latest_undo(current, number)?;
     print_line(&agents.change(Change::Undo(number), false)?.sentence())
 }

@@ -39,7 +39,7 @@ pub(super) fn run(args: ConfirmOffArgs, environment: EnvVars) -> Result<(), Comm
     // Nobody should walk to the rack and answer questions, only to be refused.
     api_client::block_on(client.check_may_confirm_off(&member))?;
     let detail = api_client::block_on(client.member(&member))?;
-    print_message(&summary(&detail));
+    prompt::explain(&summary(&detail));
     // Skip this check for an Online member: the API refuses that confirmation with its own explanation.
     if running_power(&detail.member).is_some() && !although_it_reads_on && !detail.member.online {
         return Err(CommandError::Failed(format!(

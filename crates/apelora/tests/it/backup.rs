@@ -178,6 +178,11 @@ fn a_bad_backup_is_refused_and_a_good_one_replaces_any_ruin() {
     refuses(&bytes[..bytes.len() / 2], "damaged");
     refuses(&[&bytes[..8_192], &[0; 8_192], &bytes[16_384..]].concat(), "damaged");
     refuses(&without_data, "the backup is empty");
+    // A disk image is refused from its header, before it is copied.
+    fs::File::create(&bad).unwrap().set_len(1 << 40).unwrap();
+    assert!(
+        run(dir, &[], &["db", "restore", bad.to_str().unwrap()]).err.contains("it is not an SQLite database")
+    );
     fs::copy(format!("{good}.sha256"), backups.path().join("bad.db.sha256")).unwrap();
     let mut changed = bytes.clone();
     changed[bytes.windows(6).position(|text| text == b"needle").unwrap()] = b'N';
@@ -218,7 +223,7 @@ async fn a_database_of_somebody_else_needs_its_own_tools() {
     let dir = folder();
     let database = Database::new(Engine::Sqlite, dir.path()).await;
     database.execute("CREATE TABLE alembic_version (version_num TEXT)").await;
-    fs::write(dir.path().join("any"), "any").unwrap();
+    fs::copy(dir.path().join("apelora.db"), dir.path().join("any")).unwrap();
     for (url, tools) in [
         ("sqlite://apelora.db", "is Ironic's"),
         ("postgresql://u@127.0.0.1:1/x", "pg_dump"),

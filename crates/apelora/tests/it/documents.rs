@@ -50,14 +50,14 @@ await() {
 "#;
 
 /// The shell environment and running demo in which a document's example commands are executed.
-struct Shell {
+pub(crate) struct Shell {
     folder: tempfile::TempDir,
     address: String,
     _demo: Running,
 }
 
 impl Shell {
-    fn start(flags: &str) -> Self {
+    pub(crate) fn start(flags: &str) -> Self {
         let folder = folder();
         let demo = Running::start(&mut command(
             folder.path(),
@@ -73,13 +73,17 @@ impl Shell {
         shell
     }
 
-    fn prepare(&self, script: &str) {
+    pub(crate) fn path(&self) -> &Path {
+        self.folder.path()
+    }
+
+    pub(crate) fn prepare(&self, script: &str) {
         let (is_ready, printed) = self.run(&format!("set -e\n{script}"));
         assert!(is_ready, "{script}\n{printed}");
     }
 
     /// Runs a script. Returns whether it succeeded, and its output formatted for inclusion in a document.
-    fn run(&self, script: &str) -> (bool, String) {
+    pub(crate) fn run(&self, script: &str) -> (bool, String) {
         let script = script.replace(USUAL_ADDRESS, &self.address);
         let mut command = command(self.folder.path(), &format!("exec 2>&1\n{SHELL}\n{script}"));
         let output = command.env("APELORA_ENDPOINT", &self.address).output().unwrap();

@@ -1,9 +1,11 @@
 //! Tests commands in a pseudo-terminal.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{Read as _, Write as _};
-use std::process::Command;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
 
+use rustix::fs::{Mode, OFlags, open};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 
@@ -16,7 +18,8 @@ pub(crate) fn terminal(columns: u16) -> (File, File) {
     grantpt(&person).unwrap();
     unlockpt(&person).unwrap();
     let name = ptsname(&person, Vec::new()).unwrap().into_string().unwrap();
-    let command = OpenOptions::new().read(true).write(true).open(name).unwrap();
+    let command =
+        File::from(open(name, OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC, Mode::empty()).unwrap());
     tcsetwinsize(&command, Winsize { ws_row: 24, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 }).unwrap();
     (File::from(person), command)
 }
@@ -32,6 +35,26 @@ pub(crate) fn run_in_terminal(columns: u16, mut command_line: Command) -> String
     let _ = person.read_to_end(&mut shown);
     assert_eq!(child.wait().unwrap().code(), Some(0));
     String::from_utf8(shown).unwrap()
+}
+
+/// Reads what a terminal shows, until it has `text` or is closed. An empty `text` reads to the end.
+pub(crate) fn read_until(person: &mut File, text: &str) -> String {
+    let (mut shown, mut buffer) = (String::new(), [0; 4096]);
+    while text.is_empty() || !shown.contains(text) {
+        let Ok(length @ 1..) = person.read(&mut buffer) else { break };
+        shown.push_str(&String::from_utf8_lossy(&buffer[..length]));
+    }
+    assert!(shown.contains(text), "{text} in {shown}");
+    shown
+}
+
+/// Starts `command` with the terminal as its input and controlling terminal. Its output goes to pipes.
+fn start_logged(command: &Command, terminal: File) -> Child {
+    let mut session = Command::new("setsid");
+    session.args(["--wait", "--ctty"]).arg(command.get_program()).args(command.get_args());
+    session.env_clear().envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    session.current_dir(command.get_current_dir().unwrap());
+    session.stdin(terminal).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
 }
 
 /// How many columns the widest line takes.
@@ -82,7 +105,7 @@ fn lists_are_readable_at_80_columns() {
     let server = TestServer::start(&[]);
     let owner = "9c84d2e0f1a34b5c8d7e6f5a4b3c2d1e";
     server.ok(&["node", "create", "--driver", "fake-hardware", "--name", "rack1-n1", "--owner", owner]);
-    let hold = ["node", "maintenance", "add", "rack1-n1", "--type", "operator_hold"];
+    let hold = ["node", "maintenance", "add", "rack1-n1", "--type", "operator_hold", "--ref", "HW-1"];
     server
         .ok(&[&hold[..], &["--reason", "-5 V rail low, waits for a new power supply from the vendor"]]
             .concat());
@@ -116,4 +139,63 @@ fn history_and_settings_are_whole_at_80_columns() {
         let words = shown.split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(widest(&shown) <= 80 && words.contains(wanted) && !shown.contains('…'), "{shown}");
     }
+}
+
+#[test]
+fn older_question_reaches_the_terminal_of_a_logged_command() {
+    let server = TestServer::start(&[]);
+    server.ok(&["node", "create", "--driver", "fake-hardware", "--name", "n1"]);
+    let (mut person, input) = terminal(80);
+    let delete = apelora(server.dir.path(), &[("APELORA_ENDPOINT", &server.url)], &["node", "delete", "n1"]);
+    let child = start_logged(&delete, input);
+    read_until(&mut person, "Delete node n1 ");
+    person.write_all(b"y\n").unwrap();
+    assert!(child.wait_with_output().unwrap().status.success());
+}
+
+#[test]
+fn logged_command_does_not_echo_a_password() {
+    let folder = crate::command::folder();
+    let users = folder.path().join("users");
+    let arguments =
+        ["user", "add", "ada", "--role", "admin", "--http-basic-user-file", users.to_str().unwrap()];
+    let (mut person, input) = terminal(80);
+    let child = start_logged(&apelora(folder.path(), &[], &arguments), input);
+    let mut shown = String::new();
+    for _ in 0..2 {
+        shown += &read_until(&mut person, "(not shown):");
+        person.write_all(b"correct horse battery\n").unwrap();
+    }
+    shown += &read_until(&mut person, "");
+    let output = child.wait_with_output().unwrap();
+    assert!(output.status.success() && !shown.contains("horse"), "{shown} {output:?}");
+}
+
+/// Returns a command that acts on an empty installation in `root`.
+fn on_host(root: &Path, arguments: &[&str]) -> Command {
+    std::fs::create_dir_all(root.join("etc/apelora")).unwrap();
+    std::fs::write(root.join("etc/apelora/apelora.toml"), "").unwrap();
+    std::fs::write(root.join("etc/passwd"), "apelora:x:0:0::/:\napelora-worker:x:0:0::/:\n").unwrap();
+    apelora(root, &[], arguments)
+}
+
+#[test]
+fn logged_command_refuses_a_newer_question() {
+    let root = crate::command::folder();
+    let (_person, input) = terminal(80);
+    let output = start_logged(&on_host(root.path(), &["host", "leave"]), input).wait_with_output().unwrap();
+    let log = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.code() == Some(2) && log.contains("give --yes"), "{log}");
+}
+
+#[test]
+fn secret_from_standard_input_is_not_echoed() {
+    let root = crate::command::folder();
+    let (mut person, input) = terminal(80);
+    let child = start_logged(&on_host(root.path(), &["config", "set", "database_url", "-"]), input);
+    let mut shown = read_until(&mut person, "(not shown):");
+    person.write_all(b"postgres://ada:horse@localhost/apelora\n").unwrap();
+    shown += &read_until(&mut person, "");
+    let output = child.wait_with_output().unwrap();
+    assert!(!shown.contains("horse"), "{shown} {output:?}");
 }

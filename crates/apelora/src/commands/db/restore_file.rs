@@ -13,6 +13,9 @@ use super::restore::{Recorded, UNCHANGED, prepare};
 use crate::command_error::CommandError;
 use crate::local::files::{at, dated, optional};
 
+/// The first bytes of every SQLite database.
+pub(in crate::commands) const SQLITE_HEADER: &[u8; 16] = b"SQLite format 3\0";
+
 /// Restores `backup` as `database`. Also returns where the old database is kept, if there was one.
 pub(super) fn run(
     job: &Job,
@@ -67,10 +70,16 @@ fn open_backup(backup: &Path) -> Result<Vec<(&'static str, File)>, CommandError>
     if file.metadata().map_err(at(backup))?.len() == 0 {
         return Err(at(backup)("it is empty; restore another backup"));
     }
-    let mut start = [0; 2];
-    if file.read_exact_at(&mut start, 0).is_ok() && start == [0x1f, 0x8b] {
+    let mut start = [0; SQLITE_HEADER.len()];
+    file.read_at(&mut start, 0).map_err(at(backup))?;
+    if start.starts_with(&[0x1f, 0x8b]) {
         return Err(at(backup)(
             "it is compressed. Unpack it with gunzip; a dump of MariaDB cannot go into SQLite",
+        ));
+    }
+    if start != *SQLITE_HEADER {
+        return Err(at(backup)(
+            "it is not an SQLite database, or its header is damaged; restore another backup",
         ));
     }
     checksum::verify(backup)?;

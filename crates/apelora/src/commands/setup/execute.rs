@@ -48,7 +48,8 @@ pub(super) fn execute(
     let begins_sharing = has(|step| matches!(step, Step::BeginSharing | Step::Restore(_)));
     let next = next_steps(args, host, plan);
     if !plan.steps.is_empty() {
-        super::confirm(args.yes)?;
+        let confirm = if args.restore.is_some() { super::confirm_if_attended } else { super::confirm };
+        confirm(args.yes)?;
         let token = outside.map(questions::token).transpose()?;
         let admin =
             has(|step| matches!(step, Step::AddAdministrator(_))).then(|| questions::administrator(args));

@@ -50,7 +50,7 @@ use step::{Plan, Step, list};
 /// Maximum size of a join file in bytes.
 const JOIN_FILE_MAX: u64 = 64 << 20;
 pub(super) use leave::leave;
-pub(super) use questions::confirm;
+pub(super) use questions::{confirm, confirm_if_attended};
 
 pub(super) fn run(args: &SetupArgs, environment: &EnvVars) -> Result<(), CommandError> {
     let (files, _lock) = open(environment)?;

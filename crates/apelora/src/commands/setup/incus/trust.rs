@@ -172,11 +172,35 @@ impl Connection {
         match answers.iter().flatten().next().filter(|_| own != copied) {
             None => Ok(()),
             Some(view) => Err(CommandError::escaped(format_args!(
-                "{} still accepts the old workers' certificate. Restart {} there, or revoke the certificate if the cluster \
-                 trusts its authority",
+                "{} still accepts the old workers' certificate. {}",
                 view.server.name,
-                self.product.name()
+                withdrawal_advice(view.server.is_lxd, copied.as_deref())
             ))),
         }
+    }
+}
+
+/// Explains how to withdraw a certificate that the cluster trusts, but does not list.
+fn withdrawal_advice(is_lxd: bool, fingerprint: Option<&str>) -> String {
+    const OTHER_CAUSES: &str = "there, or revoke the certificate if the cluster trusts its authority";
+    if !is_lxd {
+        return format!("Restart Incus {OTHER_CAUSES}");
+    }
+    // LXD omits its identities from the list of certificates.
+    format!(
+        "If `lxc auth identity list` has it, run `lxc auth identity delete tls/{}`. Otherwise restart LXD {OTHER_CAUSES}. \
+         Then repeat this",
+        fingerprint.unwrap_or("FINGERPRINT")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::withdrawal_advice;
+
+    #[test]
+    fn advice_names_the_identity_only_on_lxd() {
+        assert!(withdrawal_advice(true, Some("ab12")).contains("`lxc auth identity delete tls/ab12`"));
+        assert!(!withdrawal_advice(false, Some("ab12")).contains("identity"));
     }
 }

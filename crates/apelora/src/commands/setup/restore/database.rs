@@ -12,7 +12,7 @@ use super::copy::ConfigCopy;
 use super::refusal;
 use crate::cli::SetupArgs;
 use crate::command_error::CommandError;
-use crate::commands::db::{outline_of, with_store};
+use crate::commands::db::{SQLITE_HEADER, outline_of, with_store};
 use crate::commands::setup::plan::Database;
 use crate::commands::setup::questions;
 use crate::commands::setup::step::list;
@@ -22,8 +22,6 @@ use crate::local::programs::command;
 use crate::local::settings::is_sqlite;
 use crate::local::snapshot::is_local_mariadb;
 use crate::sharing::draft::Scratch;
-
-const SQLITE_HEADER: &[u8; 16] = b"SQLite format 3\0";
 
 /// Where the data are.
 pub(super) enum Source {
@@ -101,6 +99,7 @@ fn of_dump(path: &Path) -> io::Result<Outline> {
             false => Outline::of_dump(dump),
         }
     });
+    // The pipe is closed now, so gzip ends even if the file was not read to its end.
     let is_whole = gzip.wait()?.success();
     outline
         .filter(|outline| is_whole || outline.is_err())

@@ -22,6 +22,7 @@ use crate::local::network;
 use crate::local::settings::{DATABASE_URL, NAMES, OWN_SETTINGS, Settings};
 use crate::local::snapshot::{Snapshot, named_files, passwords_path, path_of};
 use crate::sharing::check::check_settings;
+use crate::sharing::file_check::check_named_files;
 use crate::sharing::https::{self, AUTHORITY_FILE, Https, SERVER_FILE};
 use crate::sharing::install::{HEAD_FILE, is_kept_copy, readers_of_file};
 use crate::sharing::state::State;
@@ -87,6 +88,7 @@ impl ConfigCopy {
         // A later step sets these anew.
         IDENTITY.into_iter().chain(["incus_url", "incus_server_cert"]).for_each(|name| settings.unset(name));
         check_settings(files, &settings, &items)
+            .and_then(|()| check_named_files(files, &settings, &items, |_| true))
             .map_err(|problem| refusal(format!("the copy's settings: {problem}")))?;
         Ok(written)
     }
