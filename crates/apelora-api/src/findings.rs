@@ -2,7 +2,7 @@
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::reason::ReasonKind;
-use apelora_fencing::reason::fill_in_member;
+use apelora_status::text::{ReasonText as _, fill_in_member};
 use strum::{EnumString, IntoStaticStr, VariantArray};
 
 use crate::Level;

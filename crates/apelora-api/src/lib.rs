@@ -27,8 +27,8 @@ mod status;
 mod switch;
 mod work;
 
-pub use apelora_fencing::OpenEnum;
 pub use apelora_fencing::stored_rows::VoidReason;
+pub use apelora_status::OpenEnum;
 pub use audit::*;
 pub use availability::*;
 pub use capacity::*;

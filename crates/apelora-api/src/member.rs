@@ -3,12 +3,14 @@
 use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
-use apelora_fencing::condition::{self, MemberState};
 use apelora_fencing::decide::Action;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::proof_kind::ProofKind;
-use apelora_fencing::status::{MapCondition, MapStatus};
 use apelora_fencing::stored_rows::RecordStatus;
+use apelora_status::condition;
+use apelora_status::condition::MemberState;
+use apelora_status::document::{MapCondition, MapStatus};
+use apelora_status::text::ReasonText as _;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

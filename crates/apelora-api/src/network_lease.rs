@@ -1,8 +1,9 @@
 //! A member's network lease.
 
-use apelora_fencing::network_lease::NetworkLeaseStatus;
 pub use apelora_fencing::network_lease::{Unarmed, ValveGap};
 pub use apelora_lease::Valve;
+use apelora_status::network_lease::NetworkLeaseStatus;
+use apelora_status::text::UnarmedText as _;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -1,6 +1,6 @@
 //! The effective settings: `GET /apelora/v1/settings`.
 
-use apelora_fencing::status::{SettingStatus, ValueSource};
+use apelora_status::document::{SettingStatus, ValueSource};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -1,6 +1,6 @@
 //! The state history of the members: `GET /apelora/v1/member-states`.
 
-use apelora_fencing::condition::MemberState;
+use apelora_status::condition::MemberState;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

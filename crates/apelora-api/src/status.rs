@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use apelora_fencing::Product;
-use apelora_fencing::condition::MemberState;
 use apelora_fencing::proof_kind::ProofKind;
-pub use apelora_fencing::status::Activity;
-use apelora_fencing::status::Health;
+use apelora_fencing::restart_plan::Health;
+use apelora_status::Product;
+use apelora_status::condition::MemberState;
+pub use apelora_status::document::Activity;
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
 use utoipa::ToSchema;

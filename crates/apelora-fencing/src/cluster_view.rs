@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
 use crate::identity::OwnUuid;
 use crate::ids::MemberName;
@@ -142,16 +141,17 @@ pub struct ClusterView {
 }
 
 /// Why a member list cannot be used. Such an error never means that a member is Offline.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ViewError {
     /// No answer arrived, or it could not be parsed.
-    #[error("the member list could not be read: {0}")]
     Unreadable(String),
+    /// The list was requested before its pass began.
+    Outdated,
+    /// The cluster has a new certificate, and it is not known yet whether it is the same cluster.
+    UnknownCluster,
     /// The list is empty.
-    #[error("the member list is empty")]
     Empty,
     /// The list contains this member twice.
-    #[error("the member list names {0} twice")]
     Duplicate(MemberName),
 }
 

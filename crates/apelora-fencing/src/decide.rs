@@ -67,24 +67,6 @@ impl Verdict {
         let guards = self.findings.iter().filter(applies).filter_map(|f| f.refusal);
         guards.chain(self.network_lease.unwrap_or(Err(ReasonCode::NotArmed)).err())
     }
-
-    /// Explains the verdict in one sentence.
-    ///
-    /// The sentence states the first of these that applies: the member is proven off, a guard refuses, or all
-    /// guards hold.
-    pub fn sentence(&self) -> String {
-        let refusals = || self.findings.iter().filter(|f| !f.holds());
-        match refusals().find(|f| f.guard == Guard::Proof).or_else(|| refusals().next()) {
-            _ if self.action == Action::Bar => {
-                format!(
-                    "The BMC cannot switch {} off, and every guard holds for a bar of its boot.",
-                    self.member
-                )
-            }
-            Some(finding) => finding.to_string(),
-            None => format!("Every guard holds for {}.", self.member),
-        }
-    }
 }
 
 /// The result of one pass.

@@ -5,13 +5,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::worker_report::WorkerReport;
-
-/// The name of the setting in the status document.
-pub const SETTING: &str = "APELORA_DRY_RUN";
-/// The source that the status document names for the setting while the switch overrides it.
-pub const SWITCH_SOURCE: &str = "switch";
-
 /// What a worker was started with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -45,13 +38,6 @@ impl OwnMode {
     /// Whether the switch makes the worker do the opposite of its setting.
     pub const fn is_overridden(self, enabled: Option<bool>) -> bool {
         self.is_dry_run(enabled) != self.is_dry_run(None)
-    }
-}
-
-impl WorkerReport {
-    /// Whether the worker is in a dry run once it has read that the switch is `enabled`.
-    pub fn is_dry_run(&self, enabled: Option<bool>) -> bool {
-        self.own_mode.map_or(self.dry_run, |mode| mode.is_dry_run(enabled))
     }
 }
 

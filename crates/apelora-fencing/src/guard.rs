@@ -1,7 +1,6 @@
 //! The guards: conditions that must all hold before a member is switched off.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -126,43 +125,6 @@ impl Finding {
     /// Whether the guard allows the power-off.
     pub const fn holds(&self) -> bool {
         self.refusal.is_none()
-    }
-}
-
-/// Formats the guard's result as one sentence that includes the measured values.
-impl fmt::Display for Finding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.refusal {
-            None => write!(f, "The guard `{}` holds", self.guard.as_str())?,
-            Some(reason) => f.write_str(reason.sentence().trim_end_matches('.'))?,
-        }
-        match self.measured {
-            MeasuredValue::Flag => f.write_str("."),
-            _ if self.guard == Guard::BmcPause => write!(f, ". The next attempt waits {}.", self.measured),
-            _ => write!(f, " ({}).", self.measured),
-        }
-    }
-}
-
-impl fmt::Display for MeasuredValue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Flag => Ok(()),
-            Self::Status(status) => {
-                write!(f, "the cluster says {}", status.as_ref().map_or("nothing", ListedStatus::as_str))
-            }
-            // With a limit of zero, `value` is the remaining time of a wait.
-            Self::Time { value: Some(value), limit } if limit.is_zero() => {
-                write!(f, "for {:.1} s more", value.as_secs_f64())
-            }
-            Self::Time { value: Some(value), limit } => {
-                write!(f, "{:.1} s, the limit is {:.1} s", value.as_secs_f64(), limit.as_secs_f64())
-            }
-            Self::Time { value: None, limit } => {
-                write!(f, "never, the limit is {:.1} s", limit.as_secs_f64())
-            }
-            Self::Offline { offline, total } => write!(f, "{offline} of {total} members count as Offline"),
-        }
     }
 }
 

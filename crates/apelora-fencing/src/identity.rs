@@ -221,19 +221,15 @@ pub enum IdentityMatch {
 }
 
 /// Why the identity reported by a BMC does not match the BMC map.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum IdentityError {
     /// The BMC reports no UUID.
-    #[error("the BMC reports no system UUID")]
     Missing,
     /// The reported value is not a valid UUID, or is the wrong kind of identity for the BMC's protocol.
-    #[error("the BMC reports an invalid system UUID")]
     Invalid,
     /// The BMC reports a firmware placeholder UUID.
-    #[error("the BMC reports the placeholder {0}")]
     Placeholder(SystemUuid),
     /// The BMC reports another server's identity.
-    #[error("the BMC reports {reported}, the map says {mapped}")]
     Mismatch {
         /// The reported identity.
         reported: String,
@@ -243,9 +239,6 @@ pub enum IdentityError {
     /// The reported UUID differs from the UUID in the BMC map only in byte order.
     ///
     /// For Redfish, the byte order must match too.
-    #[error(
-        "the BMC reports {reported}, which is the mapped {mapped} with its bytes in another order; configure {reported}"
-    )]
     Swapped {
         /// The reported UUID.
         reported: SystemUuid,
@@ -345,7 +338,9 @@ mod tests {
         assert!(mapped.check(&RawIdentity::Text(A.to_uppercase())).is_ok());
         let swapped = mapped.check(&RawIdentity::Text(A_SWAPPED.into()));
         assert!(matches!(&swapped, Err(IdentityError::Swapped { .. })));
-        assert!(swapped.unwrap_err().to_string().ends_with(&format!("configure {A_SWAPPED}")));
+        assert!(
+            matches!(swapped, Err(IdentityError::Swapped { reported, .. }) if reported.to_string() == A_SWAPPED)
+        );
         for (text, reason) in [
             ("", ReasonCode::UuidMissing),
             ("4c4c454400424a108038b4c04f5a3332", ReasonCode::UuidInvalid),

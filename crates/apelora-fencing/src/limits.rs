@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use thiserror::Error;
-
 /// The durations and limits that decisions use.
 ///
 /// Production uses [`Limits::PRODUCTION`]; only `fence_after`, `pass_interval` and `boot_time` can be
@@ -124,12 +122,9 @@ pub struct Limits {
 }
 
 /// Why a configured value cannot be used.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LimitError {
     /// `APELORA_BMC_FENCE_AFTER_SECS` is below its minimum.
-    #[error(
-        "APELORA_BMC_FENCE_AFTER_SECS is {value}: at least {minimum} is needed, because the cluster itself needs that long to be sure; set {minimum} or more"
-    )]
     FenceAfter {
         /// The configured value, in seconds.
         value: u64,
@@ -137,19 +132,16 @@ pub enum LimitError {
         minimum: u64,
     },
     /// `APELORA_PASS_INTERVAL_SECS` is outside 1 to 10.
-    #[error("APELORA_PASS_INTERVAL_SECS is {value}: it must be 1 to 10; the default is 5")]
     PassInterval {
         /// The configured value, in seconds.
         value: u64,
     },
     /// `APELORA_BMC_BOOT_SECS` is outside 60 to 3600.
-    #[error("APELORA_BMC_BOOT_SECS is {value}: it must be 60 to 3600; the default is 1200")]
     BootTime {
         /// The configured value, in seconds.
         value: u64,
     },
     /// The values violate a constraint between the limits.
-    #[error("APELORA_BMC_FENCE_AFTER_SECS and APELORA_PASS_INTERVAL_SECS together break the rule: {rule}")]
     Relation {
         /// The violated constraint.
         rule: &'static str,

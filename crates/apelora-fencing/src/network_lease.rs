@@ -1,15 +1,15 @@
-//! What the decisions and the status know about the network lease. The crate `apelora-lease` has its protocol.
+//! What the decisions know about the network lease. The crate `apelora-lease` has its protocol.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use apelora_lease::{Round, Valve};
+use apelora_lease::Round;
 use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr};
 
 use crate::decision_input::ms;
-use crate::{MemberName, OpenEnum, ReasonCode};
+use crate::{MemberName, ReasonCode};
 
 /// How long a silent member is left alone after an outage of all. Spanning tree or a stack's second switch take that long.
 pub const LATE_PORT_TIME: Duration = Duration::from_secs(120);
@@ -45,17 +45,6 @@ pub enum ValveGap {
     Device,
     /// Nothing else applies, but one of its volumes is not on Ceph.
     Storage,
-}
-
-impl ValveGap {
-    /// The gap, as a clause about the instance.
-    pub const fn clause(self) -> &'static str {
-        match self {
-            Self::Unread => "its devices have not been read yet",
-            Self::Device => "one of its devices can send past the valve",
-            Self::Storage => "one of its volumes is not on Ceph",
-        }
-    }
 }
 
 /// What decides about a bar of one member, besides the guards.
@@ -119,46 +108,6 @@ impl BarFacts {
     }
 }
 
-/// A member's network lease, in the status document.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NetworkLeaseStatus {
-    /// What its agent reports; `None` if that does not answer.
-    pub valve: Option<OpenEnum<Valve>>,
-    /// What its agent last reported to this leader, if it no longer answers.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_valve: Option<OpenEnum<Valve>>,
-    /// Whether it has no valve, and will get none as things are. Only then may its cables be pulled.
-    pub is_released: bool,
-    /// Why a failure now would not be proven by its lease; `None` if it is armed.
-    pub unarmed: Option<OpenEnum<Unarmed>>,
-    /// Its state as a clause, such as "it is armed", with the remedy if one is needed.
-    pub clause: String,
-    /// The running members that do not answer its agent.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub unheard: Vec<MemberName>,
-    /// In how many seconds at most it reboots by itself, if its agent knows that it is barred.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reboots_within_secs: Option<u64>,
-    /// Whether that agent has confirmed that it waits for the end of a lock or a dry run instead.
-    #[serde(default)]
-    pub is_reboot_postponed: bool,
-    /// Whether it would lose its lease if all locked servers were unplugged. They may be, once it is released.
-    #[serde(default)]
-    pub needs_locked_peers: bool,
-    /// Whether only one network is known to carry its promises, so that its failure would close the valve.
-    #[serde(default)]
-    pub has_one_network: bool,
-    /// From [`unanswered_addresses`].
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub unanswered_addresses: Vec<IpAddr>,
-    /// The servers in the roster that have left the cluster, or have another address. It is the same for all members.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub former_members: Vec<String>,
-    /// Whether its system disk was rolled back, so that its peers ignore its agent.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_rolled_back: bool,
-}
-
 /// The member's addresses in the roster at which its agent has not answered, although it has at another one.
 pub fn unanswered_addresses(round: &Round, member: &str) -> Vec<IpAddr> {
     let addresses = round.addresses(member);
@@ -209,53 +158,4 @@ pub enum Unarmed {
     RosterOutdated,
     /// It is about to arm.
     Arming,
-}
-
-impl Unarmed {
-    /// The cause as a clause, with its remedy.
-    pub fn clause(self) -> String {
-        self.remedy().map_or(self.cause().to_owned(), |remedy| format!("{}; {remedy}", self.cause()))
-    }
-
-    /// The cause as a clause.
-    pub const fn cause(self) -> &'static str {
-        match self {
-            Self::NotAsked => "the agents have not been asked yet",
-            Self::NotInRoster => "it takes no part in the network lease",
-            Self::Barred => "its boot is barred, so it sends nothing until it has rebooted",
-            Self::OutlivedBar => "it runs without a valve, although the others have barred it",
-            Self::AgentJustSilent => "its agent has just stopped answering",
-            Self::AgentSilent => "its agent does not answer",
-            Self::Closed => "it has no lease, so its instances are cut off",
-            Self::RosterChanging => "the roster is being changed",
-            Self::OlderProgram => "a worker or a server is too old for the network lease",
-            Self::DryRun => "it is released, because Apelora is in a dry run",
-            Self::PowerLocked => "it is released, because it must not be switched off",
-            Self::PeersLocked => {
-                "it is released, because too few members would be left without the locked ones"
-            }
-            Self::NothingToRestart => "it is released, because none of its instances would restart elsewhere",
-            Self::Bypassed => {
-                "it is released, because its instances are not on Ceph, or have devices that send past the valve"
-            }
-            Self::Hindered => "a condition on its host does not hold",
-            Self::TooFewPeers => "too few other members answer its agent",
-            Self::RosterOutdated => "the roster names a server that was removed or reinstalled",
-            Self::Arming => "it is about to arm, which takes a minute after too few members have answered",
-        }
-    }
-
-    /// What a person can do, as a clause.
-    pub const fn remedy(self) -> Option<&'static str> {
-        Some(match self {
-            Self::NotInRoster | Self::RosterOutdated => "run `apelora network-lease enable` again",
-            Self::OutlivedBar => "reboot it",
-            Self::AgentSilent => "see `systemctl status apelora-lease` there, and open the agents' UDP port",
-            Self::Closed => "look at the agents and at their UDP port",
-            Self::RosterChanging => "if that was interrupted, run `apelora network-lease enable` again",
-            Self::OlderProgram => "upgrade and restart it",
-            Self::TooFewPeers => "if those servers run, look at their agents and at the agents' UDP port",
-            _ => return None,
-        })
-    }
 }

@@ -1,4 +1,4 @@
-//! Defines each kind of proof: what it means for the decisions, and the words for it.
+//! Defines each kind of proof by what it means for the decisions.
 //!
 //! Code that decides something asks [`ProofKind::rules`], and never compares kinds. A new kind therefore cannot
 //! inherit an answer that nobody has chosen for it. `docs/fencing.md` has a table that is generated from the rules.
@@ -75,12 +75,6 @@ pub struct ProofRules {
     pub allows_lock_takeover: bool,
     /// Whether a person gives it, and not a worker. It then also restarts what an evacuation has stopped.
     pub is_persons_word: bool,
-    /// Why the member counts as off, as a clause for the audit trail.
-    pub evidence: &'static str,
-    /// What has proven it off, for the worker's log.
-    pub source: &'static str,
-    /// The words of a member's condition, before and after the proof's age.
-    pub condition: (&'static str, &'static str),
 }
 
 impl ProofKind {
@@ -107,9 +101,6 @@ impl ProofKind {
                 waits_for_storage_lease: true,
                 allows_lock_takeover: true,
                 is_persons_word: false,
-                evidence: "its BMC reads Off",
-                source: "its power",
-                condition: ("proven off", ""),
             },
             Self::LeaseDead => ProofRules {
                 includes_off_reading: false,
@@ -123,9 +114,6 @@ impl ProofKind {
                 waits_for_storage_lease: false,
                 allows_lock_takeover: false,
                 is_persons_word: false,
-                evidence: "its storage lease is dead",
-                source: "its storage lease",
-                condition: ("proven off", " by its storage lease"),
             },
             Self::Person => ProofRules {
                 includes_off_reading: false,
@@ -139,9 +127,6 @@ impl ProofKind {
                 waits_for_storage_lease: false,
                 allows_lock_takeover: false,
                 is_persons_word: true,
-                evidence: "a person confirmed that it is off",
-                source: "a person's confirmation",
-                condition: ("confirmed off by a person", ""),
             },
             Self::CutOff => ProofRules {
                 includes_off_reading: false,
@@ -155,9 +140,6 @@ impl ProofKind {
                 waits_for_storage_lease: true,
                 allows_lock_takeover: false,
                 is_persons_word: false,
-                evidence: "its boot is barred, and its network lease has ended",
-                source: "its network lease",
-                condition: ("cut off", " by its network lease"),
             },
         }
     }

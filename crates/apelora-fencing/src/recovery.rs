@@ -7,7 +7,6 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr, VariantArray};
 
-use crate::foreign_text::quotable;
 use crate::ids::{Incarnation, MemberName};
 
 /// Identifies an instance in the cluster. Cloning is cheap.
@@ -23,14 +22,6 @@ impl InstanceId {
     /// Creates the id of the instance `name` in `project`.
     pub fn new(project: &str, name: &str) -> Self {
         Self { project: project.into(), name: name.into() }
-    }
-
-    /// The instance's name for people. It includes the project, unless that is `default`.
-    pub fn label(project: &str, name: &str) -> String {
-        match project {
-            "default" => quotable(name),
-            project => quotable(&format!("{project}/{name}")),
-        }
     }
 }
 

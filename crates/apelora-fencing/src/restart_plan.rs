@@ -14,11 +14,9 @@ use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
 use self::packing::{Bookings, Demand, Room};
-pub(crate) use self::placement_group::GroupCounts;
-pub use self::placement_group::{GroupRule, PlacementGroup};
+pub use self::placement_group::{GroupCounts, GroupRule, PlacementGroup};
 use crate::ids::MemberName;
 use crate::network_lease::ValveGap;
-use crate::status::Health;
 
 /// The instance's `cluster.evacuate` setting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr)]
@@ -197,6 +195,31 @@ pub struct MemberCapacity {
     pub health: Option<Health>,
 }
 
+/// A server's health in the opinion of its BMC. The variants are ordered from good to bad.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(strum::IntoStaticStr)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum Health {
+    /// The BMC knows of no problem.
+    Ok,
+    /// Something needs attention.
+    Warning,
+    /// Something needs attention at once. Many servers that run well report this.
+    Critical,
+}
+
+impl Health {
+    /// The health as Redfish and the BMC's own pages spell it.
+    pub const fn redfish_name(self) -> &'static str {
+        match self {
+            Self::Ok => "OK",
+            Self::Warning => "Warning",
+            Self::Critical => "Critical",
+        }
+    }
+}
+
 /// The memory that a member has left, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FreeMemory {
@@ -278,51 +301,6 @@ impl StayReason {
                 | Self::Refused
                 | Self::NoRoom
         )
-    }
-
-    /// Explains the reason in one sentence, with what to do about it.
-    pub const fn sentence(self) -> &'static str {
-        match self {
-            Self::LocalStorage => "A volume is on a local pool; it starts again when its server returns.",
-            Self::LocalDevice => {
-                "A device ties it to its server; if the other servers have the same, set its cluster.evacuate to \
-                 migrate before a failure."
-            }
-            Self::Evacuate => {
-                "Its cluster.evacuate setting keeps it on its server; set it to migrate to allow a move."
-            }
-            Self::Backups => "It has backups, which the cluster refuses to move; delete or export them.",
-            Self::SharedVolume => {
-                "It shares a volume with an instance that cannot move; it starts again when its server returns."
-            }
-            Self::Evacuated => {
-                "It is stopped on an evacuated server, and stays there until that is restored."
-            }
-            Self::UnknownSettings => {
-                "Its settings could not be read, so it is unknown whether it may run elsewhere; move and start it \
-                 by hand."
-            }
-            Self::NoTarget => "No other member is Online and out of maintenance.",
-            Self::BypassesValve => {
-                "The network lease cannot stop it, because it is not on Ceph or a device sends past the valve; it restarts \
-                 only after a power-off or `apelora member confirm-off`."
-            }
-            Self::Architecture => "No other member has its architecture.",
-            Self::Scheduling => {
-                "No other member may take it; check its cluster group, its project's restricted.cluster.groups and \
-                 the members' scheduler.instance."
-            }
-            Self::UnknownPlacementGroup => {
-                "Its placement group cannot be read, so it is unknown where it may run; let the worker's certificate \
-                 view placement groups, and after a failure move and start it by hand."
-            }
-            Self::PlacementGroup => {
-                "Its strict placement group allows no other member; add a member, or allow a fallback in advance with \
-                 `lxc placement-group set GROUP rigor=permissive`."
-            }
-            Self::Refused => "Every member that could take it has refused.",
-            Self::NoRoom => "No other member has enough free memory for it.",
-        }
     }
 }
 
@@ -466,7 +444,7 @@ impl<'a> Targets<'a> {
     }
 
     /// Returns the members that may take `instance`, whatever their free memory.
-    pub(crate) fn allowed_for(&self, instance: &Instance) -> BTreeSet<MemberName> {
+    pub fn allowed_for(&self, instance: &Instance) -> BTreeSet<MemberName> {
         let candidates = self.candidates(&[&instance.into()]).unwrap_or_default();
         candidates.into_iter().map(|index| self.members[index].member.clone()).collect()
     }
@@ -517,7 +495,7 @@ impl<'a> Targets<'a> {
 }
 
 /// Whether a member of `groups` is in the cluster group `wanted`. LXD also takes that name with a leading `@`.
-pub(crate) fn is_in_cluster_group(groups: &[String], wanted: &str) -> bool {
+pub fn is_in_cluster_group(groups: &[String], wanted: &str) -> bool {
     groups.iter().any(|group| group == wanted.trim_start_matches('@'))
 }
 

@@ -5,9 +5,6 @@
 
 mod hosts_file;
 mod owner;
-mod problems;
-mod proposal;
-mod report;
 mod takeover;
 
 use std::collections::BTreeMap;
@@ -20,8 +17,7 @@ use crate::ids::MemberName;
 use crate::time::BootTime;
 
 pub use hosts_file::LeaseConfigError;
-pub use proposal::HostsProposal;
-pub use report::{LeaseCode, LeaseReason, LeaseReportRow, ProofProgress};
+pub use owner::OwnerName;
 pub use takeover::TakeoverLimit;
 
 /// The state of a host's storage lease, as reported by the sanlock daemon.
@@ -173,6 +169,12 @@ impl LeaseReading {
     fn two_renewals(&self, row: &HostRow) -> Duration {
         let renewal = row.renewal_s().max(self.observer.io_timeout.saturating_mul(RENEWAL_TIMEOUTS));
         Duration::from_secs(renewal.saturating_mul(2))
+    }
+
+    /// Whether the observer renews its own lease and keeps looking at the lockspace.
+    pub fn has_healthy_observer(&self) -> bool {
+        let reasons = self.distrust_reasons(self.observer.host_id);
+        reasons.iter().all(|reason| *reason == DistrustReason::NoOtherLive)
     }
 
     /// All reasons not to trust what this reading says about `host_id`.
@@ -378,6 +380,17 @@ impl LeaseWatch {
         self.dead = dead;
     }
 
+    /// The latest reading of each lockspace that could be read.
+    pub const fn readings(&self) -> &BTreeMap<String, LeaseReading> {
+        &self.latest
+    }
+
+    /// Whether `reading` is the second of the two that must show the lease in `row` as dead.
+    pub fn is_second_reading(&self, reading: &LeaseReading, row: &HostRow) -> bool {
+        let first = self.dead.get(&(reading.lockspace.clone(), row.host_id));
+        first.is_some_and(|first| first.is_followed_by(reading, row))
+    }
+
     /// Returns the live storage leases of `member`. The leader stores them while the member is Online.
     pub fn live_leases(&self, config: &LeaseConfig, member: &MemberName) -> Vec<RecordedLease> {
         let Some(host) = config.members.get(member) else { return Vec::new() };
@@ -474,5 +487,7 @@ impl LeaseWatch {
     }
 }
 
+#[cfg(test)]
+mod fixtures;
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,6 @@
 //! then runs the same code on them.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +18,7 @@ use crate::Way;
 use crate::bmc_map::{MapSha, Provider};
 use crate::cluster_view::{HeartbeatTime, LastHeartbeat};
 use crate::decision_input::World;
-use crate::identity::{OwnUuid, SystemUuid};
+use crate::identity::{IdentityError, OwnUuid, SystemUuid};
 use crate::ids::{ClusterId, Incarnation, MemberName, RecordId};
 use crate::proof::{PermitRequest, PowerOffProof, PowerState, SendAnswer};
 use crate::proof_kind::ProofKind;
@@ -178,26 +177,6 @@ pub struct LockTakeover {
     pub result: Option<Result<(), String>>,
 }
 
-/// Formats the step as a sentence, for the audit trail and the log.
-impl fmt::Display for LockTakeover {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (member, RecordedLease { lockspace, host_id, generation, .. }) = (&self.member, &self.lease);
-        let lease = format_args!("host {host_id}, generation {generation}, in {lockspace}");
-        match &self.result {
-            None => write!(
-                f,
-                "{member} is off and has stopped renewing its lease, so sanlock may be told that it is dead ({lease})."
-            ),
-            Some(Ok(())) => {
-                write!(f, "sanlock was told that {member} is dead ({lease}). Its locks can be taken over.")
-            }
-            Some(Err(problem)) => {
-                write!(f, "sanlock did not confirm that it frees the locks of {member} ({lease}): {problem}.")
-            }
-        }
-    }
-}
-
 impl Write {
     /// The record that this write concerns, if any.
     pub const fn record(&self) -> Option<RecordId> {
@@ -264,19 +243,6 @@ pub struct AuditedRefusal {
     pub bar: Option<ReasonCode>,
     /// The values that the guards checked.
     pub guard_values: GuardValues,
-}
-
-impl AuditedRefusal {
-    /// Adds why the bar was refused to `text`, which says that about the power-off.
-    pub fn with_bar(&self, text: String) -> String {
-        match self.bar {
-            None => text,
-            Some(reason) if text.contains(reason.sentence()) => {
-                format!("{text} That also prevents a bar of its boot.")
-            }
-            Some(reason) => format!("{text} A bar of its boot is refused too. {}", reason.sentence()),
-        }
-    }
 }
 
 /// The values that the guards checked. They are stored in fence records and audit rows.
@@ -396,8 +362,23 @@ pub struct Evidence {
     pub offset: Duration,
     /// What happened.
     pub kind: EvidenceKind,
-    /// Details reported by the BMC client. The text has a limited length and contains no secrets.
-    pub detail: String,
+    /// The details.
+    pub detail: EvidenceDetail,
+}
+
+/// The details of a piece of [`Evidence`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum EvidenceDetail {
+    /// Text from the BMC client. It has a limited length and contains no secrets.
+    Reported(String),
+    /// The BMC reported an identity that does not match the BMC map.
+    WrongIdentity(IdentityError),
+    /// A lease quorum holds timed promises to this boot, and is sent the bar.
+    BarSent(u64),
+    /// A lease quorum has stored the bar. Its promises expire after this time.
+    BarConfirmed(Duration),
+    /// The promises of that quorum have expired.
+    LeaseExpired,
 }
 
 /// The kinds of evidence.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use apelora_api::{Availability, Downtime, Downtimes, OpenEnum, PERIOD_DAYS, StillDown, WatchedPeriod};
 use apelora_fencing::MemberName;
-use apelora_fencing::outage::{Cause, Gap, Outage, UnixTime};
+use apelora_status::outage::{Cause, Gap, Outage, UnixTime};
 
 use crate::clock::iso;
 

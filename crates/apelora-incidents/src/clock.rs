@@ -1,7 +1,7 @@
 //! Converts between stored times and those of the API.
 
-use apelora_fencing::outage::UnixTime;
 use apelora_maintenance::json::{format_iso, parse_iso};
+use apelora_status::outage::UnixTime;
 use time::macros::format_description;
 use time::{OffsetDateTime, PrimitiveDateTime};
 

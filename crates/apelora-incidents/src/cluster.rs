@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use apelora_fencing::outage::{
+use apelora_status::outage::{
     CLUSTER, Cause, ClusterOutage, InstanceDowntime, Outage, ServerDowntime, UnixTime,
 };
-use apelora_fencing::time::format_downtime;
+use apelora_status::time::format_downtime;
 
 use crate::failure::Failure;
 

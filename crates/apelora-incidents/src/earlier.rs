@@ -1,9 +1,9 @@
 //! Reconstructs a failure that no leader has followed, from the audit rows around its proof.
 
 use apelora_api::AuditRow;
-use apelora_fencing::outage::{InstanceDowntime, InstanceEnd, UnixTime};
 use apelora_fencing::write::AuditAction;
 use apelora_maintenance::{MaintenanceAction, entry_types};
+use apelora_status::outage::{InstanceDowntime, InstanceEnd, UnixTime};
 
 use crate::clock::parse;
 use crate::failure::Failure;

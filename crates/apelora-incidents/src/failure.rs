@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use apelora_api::{AuditRow, Incident, IncidentStart, IncidentState, OpenEnum};
-use apelora_fencing::outage::{
+use apelora_fencing::{Incarnation, MemberName};
+use apelora_status::outage::{
     CLUSTER, CLUSTER_OUTAGE_BEGAN, CLUSTER_OUTAGE_ENDED, Cause, INCIDENT_ENDED, InstanceEnd, Outage,
     ServerDowntime, UnixTime,
 };
-use apelora_fencing::time::format_downtime;
-use apelora_fencing::{Incarnation, MemberName};
+use apelora_status::time::format_downtime;
 use time::PrimitiveDateTime;
 use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;

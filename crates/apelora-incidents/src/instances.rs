@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use apelora_api::{AuditRow, IncidentInstance};
-use apelora_fencing::outage::{InstanceDowntime, InstanceEnd, UnixTime};
 use apelora_fencing::recovery::RestartStep;
+use apelora_status::outage::{InstanceDowntime, InstanceEnd, UnixTime};
 
 use crate::clock::{iso, parse};
 use crate::cluster::merge_downtimes;

@@ -1,6 +1,6 @@
 //! Incidents and availability, derived from the audit trail. The crate does no I/O.
 //!
-//! The leader follows each [`Outage`](apelora_fencing::outage::Outage), and its last audit row has all of it. A
+//! The leader follows each [`Outage`](apelora_status::outage::Outage), and its last audit row has all of it. A
 //! [`Failure`] is such an outage after a server's failure, or a proof that no outage covers. [`detail()`] adds the
 //! other audit rows of that time. An outage of the cluster is a failure too, which sums up those of its members.
 
@@ -17,7 +17,7 @@ mod steps;
 mod tests;
 
 use apelora_api::{AuditRow, FenceRecord, IncidentDetail, IncidentStart, IncidentStep};
-use apelora_fencing::outage::UnixTime;
+use apelora_status::outage::UnixTime;
 
 pub use availability::{
     AvailabilityInput, Spans, YEAR_SECS, availability, availability_sentences, not_watched_secs,

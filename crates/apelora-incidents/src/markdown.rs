@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 
 use apelora_api::{Incident, IncidentDetail, IncidentInstance, IncidentStart};
-use apelora_fencing::foreign_text::quotable;
-use apelora_fencing::recovery::InstanceId;
-use apelora_fencing::time::format_downtime;
+use apelora_status::foreign_text::quotable;
+use apelora_status::text::instance_label;
+use apelora_status::time::format_downtime;
 
 use crate::clock::{format_offset, readable};
 
@@ -48,7 +48,7 @@ pub fn markdown(detail: &IncidentDetail) -> String {
     }
     for instance in instances {
         let cells = [
-            InstanceId::label(&instance.project, &instance.name),
+            instance_label(&instance.project, &instance.name),
             downtime_text(instance).unwrap_or_default(),
             instance.moved_to.clone().unwrap_or_default(),
             instance.sentence.clone(),

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use apelora_fencing::MemberName;
-use apelora_fencing::outage::{ClusterOutage, Outage, UnixTime};
+use apelora_status::outage::{ClusterOutage, Outage, UnixTime};
 
 use crate::{Failure, PastProof, failures, with_cluster_outages};
 

@@ -1,13 +1,13 @@
 //! Puts a failure's times, fence records and audit rows in one order.
 
 use apelora_api::{AuditRow, FenceRecord, IncidentStart, IncidentStep, NOAUTH_USER};
-use apelora_fencing::outage::{
-    Cause, DELIVERED, DOWNTIME_ENDED, INCIDENT_ENDED, SILENT, UnixTime, WATCH_RESUMED,
-};
-use apelora_fencing::time::format_downtime;
 use apelora_fencing::write::{AuditAction, RecordOutcome};
 use apelora_fencing::{ReasonCode, Way};
 use apelora_maintenance::{MaintenanceAction, entry_types};
+use apelora_status::outage::{
+    Cause, DELIVERED, DOWNTIME_ENDED, INCIDENT_ENDED, SILENT, UnixTime, WATCH_RESUMED,
+};
+use apelora_status::time::format_downtime;
 
 use crate::clock::{iso, parse};
 use crate::failure::Failure;
@@ -166,7 +166,7 @@ fn row_step(failure: &Failure, row: &AuditRow) -> Option<Draft> {
             && failure
                 .server
                 .until
-                .is_none_or(|until| at + apelora_fencing::outage::RETURN_SLACK_SECS >= until) =>
+                .is_none_or(|until| at + apelora_status::outage::RETURN_SLACK_SECS >= until) =>
         {
             return None;
         }

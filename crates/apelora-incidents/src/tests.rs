@@ -1,6 +1,6 @@
 use apelora_api::{AuditRow, Downtime, IncidentState, WatchedPeriod};
 use apelora_fencing::Incarnation;
-use apelora_fencing::outage::{
+use apelora_status::outage::{
     Cause, ClosedValve, ClusterOutage, Gap, InstanceDowntime, InstanceEnd, Outage, ServerDowntime,
 };
 use serde_json::{Value, json};

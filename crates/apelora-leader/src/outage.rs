@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
-use apelora_fencing::outage::{LastAnswer, Liveness, MemberSample, Sample};
 use apelora_fencing::stored_rows::MemberColumns;
 use apelora_fencing::{BootTime, MemberName};
+use apelora_status::outage::{LastAnswer, Liveness, MemberSample, Sample};
 
 use crate::{Recovery, Supervisor};
 

@@ -15,7 +15,7 @@ use apelora_fencing::bmc_map::{MapEntry, MapSha};
 use apelora_fencing::proof::{PermitRequest, PowerOffProof, Reading};
 use apelora_fencing::stored_rows::{OpenRecord, RecordStatus};
 use apelora_fencing::write::{
-    CommitError, Committed, Evidence, EvidenceKind, FinalRecord, Intent, RecordOutcome, Write,
+    CommitError, Committed, Evidence, EvidenceDetail, EvidenceKind, FinalRecord, Intent, RecordOutcome, Write,
 };
 use apelora_fencing::{BootTime, Incarnation, MemberName, ReasonCode, RecordId, Ticket, Way};
 
@@ -184,9 +184,9 @@ impl PowerOff {
         }
     }
 
-    fn add_evidence(&mut self, now: BootTime, kind: EvidenceKind, detail: &str) {
+    fn add_evidence(&mut self, now: BootTime, kind: EvidenceKind, detail: EvidenceDetail) {
         if self.evidence.len() < MAX_EVIDENCE {
-            self.evidence.push(Evidence { offset: now.since(self.started_at), kind, detail: detail.into() });
+            self.evidence.push(Evidence { offset: now.since(self.started_at), kind, detail });
         }
     }
 

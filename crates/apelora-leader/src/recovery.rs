@@ -35,9 +35,9 @@ mod takeover;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use apelora_fencing::forecast::Forecast;
 use apelora_fencing::recovery::{InstanceId, RecoveryRow, RestartStep, StoredRestart};
 use apelora_fencing::{BootTime, Incarnation, MemberName, Ticket};
+use apelora_status::forecast::Forecast;
 
 use self::context::{Poll, RETRY_PAUSE, RecoveryContext};
 pub use self::event::{

@@ -11,23 +11,24 @@ mod waiting;
 
 use std::time::Duration;
 
+use apelora_fencing::ReasonCode;
 use apelora_fencing::cluster_view::{EvacuationStatus, Healing, ListedStatus, SignOfLife};
-use apelora_fencing::condition::{
-    Condition, MemberState, inspection_hint, persistent_reason_text, transient_reason_text,
-};
 use apelora_fencing::decide::{Action, Verdict};
 use apelora_fencing::decision_input::{HardwareMatch, LastSignOfLife, MemberFacts, World};
-use apelora_fencing::foreign_text::shell_quote;
 use apelora_fencing::guard::MeasuredValue;
 use apelora_fencing::restart_plan::PlanKind;
-use apelora_fencing::status::{Activity, CheckStatus, InstanceStatus};
 use apelora_fencing::stored_rows::{Boot, MemberRow, ProofRow, RecordStatus};
-use apelora_fencing::time::format_duration;
-use apelora_fencing::{OpenEnum, Product, ReasonCode};
+use apelora_status::condition::{
+    Condition, MemberState, inspection_hint, persistent_reason_text, transient_reason_text,
+};
+use apelora_status::document::{Activity, CheckStatus, InstanceStatus};
+use apelora_status::foreign_text::shell_quote;
+use apelora_status::text::ProofText;
+use apelora_status::time::format_duration;
+use apelora_status::{OpenEnum, Product};
+use restarts::{RestartSummary, describe_instances_in_need};
 
 use crate::supervisor::{Obstacle, Retries};
-
-use restarts::{RestartSummary, describe_instances_in_need};
 
 pub use waiting::Absence;
 
@@ -496,7 +497,7 @@ impl Situation<'_> {
 
     fn describe_proven_off(&self, proof: &ProofRow) -> Condition {
         let ago = format_duration(proof.age + self.age);
-        let (verb, source) = proof.kind.rules().condition;
+        let (verb, source) = ProofText::of(proof.kind).condition;
         let off = format!("{verb} {ago} ago{source}");
         let restarts = RestartSummary::from_instances(self.instances);
         let progress = |state| {

@@ -7,15 +7,16 @@ use apelora_fencing::bmc_map::{MapEntry, MapState};
 use apelora_fencing::cluster_view::{ClusterView, NewConnection, SecondView};
 use apelora_fencing::decision_input::HardwareMatch;
 use apelora_fencing::proof::{PowerState, Reported, SendReport};
-use apelora_fencing::recovery::InstanceId;
-use apelora_fencing::status::{
-    AwayInstances, CheckStatus, InProgress, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus,
-    PowerStatus, StatusDocument,
-};
 use apelora_fencing::stored_rows::{RecordStatus, StoredState};
 use apelora_fencing::time::millis;
 use apelora_fencing::write::{AuditAction, AuditRow, RecordOutcome};
-use apelora_fencing::{BootTime, MemberName, OpenEnum, Product, ReasonCode, RecordId};
+use apelora_fencing::{BootTime, MemberName, ReasonCode, RecordId};
+use apelora_status::document::{
+    AwayInstances, CheckStatus, InProgress, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus,
+    PowerStatus, StatusDocument,
+};
+use apelora_status::text::{Describe, ReasonText as _, instance_label};
+use apelora_status::{OpenEnum, Product};
 
 use crate::event::{BmcError, Pass, Target};
 use crate::situation::{PowerLock, Situation};
@@ -73,7 +74,7 @@ pub struct StatusBuilder {
 impl StatusBuilder {
     /// Records the results of a pass.
     pub fn record_pass(&mut self, pass: &Pass, notes: PassNotes) {
-        self.problem = pass.view.as_ref().err().map(ToString::to_string);
+        self.problem = pass.view.as_ref().err().map(Describe::describe);
         self.view = pass.view.as_ref().ok().cloned();
         self.second = match &pass.second {
             SecondView::Available(second) => Some(second.responder().clone()),
@@ -301,11 +302,8 @@ impl StatusBuilder {
 fn away_instances(supervisor: &Supervisor, recovery: &Recovery, name: &MemberName) -> Option<AwayInstances> {
     const WEEK: Duration = Duration::from_secs(7 * 86_400);
     let row = supervisor.member(name).row().filter(|_| supervisor.member(name).is_up())?;
-    let names: Vec<_> = recovery
-        .instances_away(name)
-        .into_iter()
-        .map(|id| InstanceId::label(&id.project, &id.name))
-        .collect();
+    let names: Vec<_> =
+        recovery.instances_away(name).into_iter().map(|id| instance_label(&id.project, &id.name)).collect();
     let is_recent = row.last_online.is_some_and(|age| age < WEEK);
     (!names.is_empty()).then_some(AwayInstances { names, staying: recovery.staying_away(name), is_recent })
 }
@@ -337,7 +335,7 @@ fn judge(
         Err(error) => return JudgedReading::failed(error.reason, error.detail.clone()),
     };
     if let Err(mismatch) = target.entry.identity.check(&reported.identity) {
-        return JudgedReading::failed(mismatch.reason(), mismatch.to_string());
+        return JudgedReading::failed(mismatch.reason(), mismatch.describe());
     }
     let facts = supervisor.world().and_then(|world| world.members.iter().find(|it| it.name == target.member));
     // Without a power-off in progress, the reading is a regular check.

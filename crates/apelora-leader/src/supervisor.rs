@@ -259,7 +259,8 @@ impl Supervisor {
         let Some(view) = self.view() else { return Vec::new() };
         let names = view.members().iter().map(|listed| &listed.name);
         let running: Vec<_> = names.filter(|name| self.member(name).is_up()).collect();
-        self.storage_lease_watch.problems(
+        apelora_status::storage_lease::problems(
+            &self.storage_lease_watch,
             &self.settings.storage_leases,
             &running,
             self.settings.take_over_locks,

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use apelora_fencing::BootTime;
-use apelora_fencing::upkeep::DatabaseOutage;
+use apelora_status::upkeep::DatabaseOutage;
 use serde::{Deserialize, Serialize};
 
 use crate::announce::Listener;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apelora_api::{FindingCode, ServerStatus, Status};
-use apelora_fencing::status::Health;
+use apelora_fencing::restart_plan::Health;
 use serde::{Deserialize, Serialize};
 
 use crate::message::{Content, Severity, Topic, list};

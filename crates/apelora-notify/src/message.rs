@@ -1,6 +1,6 @@
 //! A message, independent of the format in which it is sent.
 
-use apelora_fencing::outage::CLUSTER;
+use apelora_status::outage::CLUSTER;
 use serde::{Deserialize, Serialize};
 
 /// What a message is about. The names are the `type` of signed JSON.

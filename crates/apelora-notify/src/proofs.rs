@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use apelora_api::Status;
-use apelora_fencing::condition::MemberState;
-use apelora_fencing::time::format_duration;
+use apelora_status::condition::MemberState;
+use apelora_status::time::format_duration;
 use serde::{Deserialize, Serialize};
 
 use crate::message::{Content, Severity, Topic, list};

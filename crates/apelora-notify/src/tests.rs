@@ -8,10 +8,10 @@ mod outages;
 use std::time::Duration;
 
 use apelora_api::{Finding, Level, OpenEnum, ServerStatus, Status};
-use apelora_fencing::condition::MemberState;
-use apelora_fencing::status::Health;
+use apelora_fencing::restart_plan::Health;
 use apelora_maintenance::json::{format_iso, parse_iso};
 use apelora_maintenance::{Entry, HoldChange, HoldEvent, Scope, WindowChange};
+use apelora_status::condition::MemberState;
 
 use crate::Topic::{
     AllClear, HealthChanged, HoldsChanged, RecoveryFinished, RecoveryMissed, Reminder, TargetAdded,
@@ -67,7 +67,7 @@ fn status(s3: MemberState, findings: &[Finding], down: &[&str]) -> Status {
         instances: 6,
         down: down.iter().map(ToString::to_string).collect(),
         holds: None,
-        product: apelora_fencing::Product::Incus,
+        product: apelora_status::Product::Incus,
     }
 }
 

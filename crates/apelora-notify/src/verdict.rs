@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use apelora_api::{Finding, FindingCode as Code, Level, Passing, Status};
-use apelora_fencing::time::format_duration;
+use apelora_status::time::format_duration;
 use serde::{Deserialize, Serialize};
 
 use crate::message::{Content, Topic};

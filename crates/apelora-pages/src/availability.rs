@@ -1,9 +1,9 @@
 //! The Availability page: the downtime of each server and instance.
 
 use apelora_api::{Availability, Downtime, Downtimes, OpenEnum, PERIOD_DAYS, StillDown, WatchedPeriod};
-use apelora_fencing::recovery::InstanceId;
-use apelora_fencing::time::format_downtime;
 use apelora_incidents::availability_sentences;
+use apelora_status::text::instance_label;
+use apelora_status::time::format_downtime;
 use maud::{Markup, html};
 
 use crate::form::Form;
@@ -103,7 +103,7 @@ fn table(kind: &str, rows: &[Row<'_>]) -> Markup {
                     tr {
                         th scope="row" {
                             @match project {
-                                Some(project) => (user_text(&InstanceId::label(project, name))),
+                                Some(project) => (user_text(&instance_label(project, name))),
                                 None => a href=(incidents::list_url(name, "")) { (name) },
                             }
                             @if let Some(label) = one.still_label() { br; b { (label) } }

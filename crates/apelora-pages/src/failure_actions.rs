@@ -2,7 +2,7 @@
 
 use apelora_api::{Finding, FindingCode as Code, MapEntry, MemberDetail};
 use apelora_fencing::bmc_map::Provider;
-use apelora_fencing::condition::MemberState;
+use apelora_status::condition::MemberState;
 use maud::{Markup, html};
 
 use crate::form::{FormAction, submit};

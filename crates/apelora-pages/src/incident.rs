@@ -1,8 +1,8 @@
 //! The page of one incident: what it cost, its steps, its evidence, and the text for a report.
 
 use apelora_api::{Finding, Incident, IncidentDetail, IncidentInstance, IncidentStep, Status};
-use apelora_fencing::recovery::InstanceId;
 use apelora_incidents::{downtime_text, format_offset, limit_word, markdown};
+use apelora_status::text::instance_label;
 use maud::{Markup, html};
 
 use crate::headline::Headline;
@@ -26,8 +26,7 @@ pub fn incident(viewer: &Viewer, detail: &IncidentDetail, status: Option<&Status
     };
     let is_unsettled = incident.is_of_cluster() || instances.iter().any(|it| it.is_left_stopped);
     let tone = if tone == Tone::Fine && is_unsettled { Tone::Off } else { tone };
-    let has_moved =
-        |name: &String| instances.iter().any(|it| InstanceId::label(&it.project, &it.name) == *name);
+    let has_moved = |name: &String| instances.iter().any(|it| instance_label(&it.project, &it.name) == *name);
     let server =
         status.and_then(|status| status.server(member)).filter(|server| server.away.iter().any(has_moved));
     let breadcrumbs = html! { a href=(Section::Incidents.url()) { "Incidents" } " / " (incident.id) };
@@ -97,7 +96,7 @@ fn instance_card(incident: &Incident, instances: &[IncidentInstance]) -> Markup 
                 tbody {
                     @for instance in instances {
                         tr {
-                            th scope="row" { (user_text(&InstanceId::label(&instance.project, &instance.name))) }
+                            th scope="row" { (user_text(&instance_label(&instance.project, &instance.name))) }
                             td.amount data-label={ "Down for " (limit_word(incident)) } { (downtime_text(instance).unwrap_or_default()) }
                             td.gauge {
                                 @if let Some(secs) = instance.downtime_secs.filter(|_| !instance.is_left_stopped) {

@@ -1,7 +1,7 @@
 //! The Incidents page: the failures of servers, newest first.
 
 use apelora_api::{Incident, IncidentState, Incidents};
-use apelora_fencing::time::format_downtime;
+use apelora_status::time::format_downtime;
 use maud::{Markup, html};
 
 use crate::form::Form;

@@ -3,7 +3,7 @@
 use apelora_api::{Finding, Member, Status};
 use apelora_fencing::ReasonCode;
 use apelora_fencing::cluster_view::ListedStatus;
-use apelora_fencing::condition::MemberState;
+use apelora_status::condition::MemberState;
 use maud::{Markup, html};
 
 use crate::network_lease;

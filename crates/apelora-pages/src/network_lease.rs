@@ -1,7 +1,7 @@
 //! The card "Network lease" of a server's page.
 
 use apelora_api::{Member, NetworkLease, OpenEnum, ServerStatus, Status, Unarmed, Valve};
-use apelora_fencing::condition::MemberState;
+use apelora_status::condition::MemberState;
 use maud::{Markup, html};
 
 use crate::documents;

@@ -5,9 +5,9 @@ use apelora_api::{
     ObjectionCode, PastState, PowerLock, Status,
 };
 use apelora_fencing::Way;
-use apelora_fencing::condition::MemberState;
 use apelora_fencing::proof::PowerState;
 use apelora_maintenance::entry_types::POWER_LOCK;
+use apelora_status::condition::MemberState;
 use maud::{Markup, html};
 
 use crate::failure_timeline::{self, protocol_name};

@@ -1,9 +1,10 @@
 //! The card of a server's page that says whether it is switched off, and which guards prevent that.
 
 use apelora_api::{Member, MemberDetail};
-use apelora_fencing::condition::MemberState;
 use apelora_fencing::guard::Guard;
 use apelora_fencing::reason::ReasonKind;
+use apelora_status::condition::MemberState;
+use apelora_status::text::ReasonText as _;
 use maud::{Markup, html};
 
 use crate::lock_text::expected_fencing_verb;

@@ -1,7 +1,7 @@
 //! The summary at the top of a server's page: state, protection, instances and hardware health.
 
 use apelora_api::{MaintenanceEntry, Member, OpenEnum, ServerStatus, Status};
-use apelora_fencing::status::Health;
+use apelora_fencing::restart_plan::Health;
 use apelora_maintenance::entry_types::HARDWARE_FAILURE;
 use maud::{Markup, html};
 

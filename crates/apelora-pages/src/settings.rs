@@ -1,7 +1,7 @@
 //! The Settings page.
 
 use apelora_api::{MapEntry, OpenEnum, Setting, Settings, Target};
-use apelora_fencing::status::{MapCondition, ValueSource};
+use apelora_status::document::{MapCondition, ValueSource};
 use maud::{Markup, html};
 
 use crate::failure_timeline::protocol_name;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use apelora_api::{Leader, PastState};
-use apelora_fencing::condition::MemberState;
+use apelora_status::condition::MemberState;
 use maud::{Markup, html};
 
 use crate::form::Form;

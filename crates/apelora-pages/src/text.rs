@@ -1,6 +1,6 @@
 //! Helpers for formatting text from API responses.
 
-pub(crate) use apelora_fencing::foreign_text::shell_quote;
+pub(crate) use apelora_status::foreign_text::shell_quote;
 pub(crate) use apelora_text::pluralize as count;
 use std::borrow::Cow;
 

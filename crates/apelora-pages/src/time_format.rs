@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use apelora_fencing::time::format_duration;
 use apelora_maintenance::json::parse_iso;
+use apelora_status::time::format_duration;
 use maud::{Markup, html};
 use time::PrimitiveDateTime;
 use time::macros::format_description;

@@ -1,8 +1,9 @@
 //! Shows the verdict: its headline, and its findings with what to do.
 
 use apelora_api::{Brief, Finding, FindingCode, FindingKind, Level, ServerStatus, Status};
-use apelora_fencing::product::return_by_hand;
-use apelora_fencing::{Product, ReasonCode};
+use apelora_fencing::ReasonCode;
+use apelora_status::Product;
+use apelora_status::product::return_by_hand;
 use maud::{Markup, html};
 
 use crate::documents;

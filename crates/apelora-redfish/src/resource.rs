@@ -1,7 +1,7 @@
 //! Parses Redfish resources strictly. The properties that fencing relies on must have the right type and
 //! occur only once.
 
-use apelora_fencing::status::Health;
+use apelora_fencing::restart_plan::Health;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use uuid::Uuid;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::status::SettingStatus;
+use apelora_status::document::SettingStatus;
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
@@ -122,7 +122,7 @@ pub struct ServerConfig {
     /// Is false while this host's accounts are older than those of the other hosts. Logins wait for it.
     pub has_caught_up: Option<tokio::sync::watch::Receiver<bool>>,
     /// The backups and certificates of this host, for the verdict.
-    pub upkeep: Option<tokio::sync::watch::Receiver<apelora_fencing::upkeep::Upkeep>>,
+    pub upkeep: Option<tokio::sync::watch::Receiver<apelora_status::upkeep::Upkeep>>,
 }
 
 impl ServerConfig {

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, Read as _};
 
-use apelora_fencing::worker_report::WorkerReport;
 use apelora_sharing::Head;
+use apelora_status::worker_report::WorkerReport;
 use futures_util::future::BoxFuture;
 
 use crate::engine::Sql;

@@ -1,8 +1,8 @@
 //! Rows that queries return: history, audit trail and entries.
 
-use apelora_fencing::OpenEnum;
 use apelora_fencing::write::RecordOutcome;
 use apelora_maintenance::{Entry, Scope};
+use apelora_status::OpenEnum;
 use time::PrimitiveDateTime;
 
 /// A row of `node_history`. Ironic may have written it.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use apelora_api::{Finding, FindingCode as Code};
 use apelora_fencing::MemberName;
-use apelora_fencing::worker_report::WorkerReport;
+use apelora_status::worker_report::WorkerReport;
 
 use crate::facts::{CurrentPass, Facts};
 use crate::findings::call;

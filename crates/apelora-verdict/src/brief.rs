@@ -2,7 +2,7 @@
 
 use apelora_api::{Brief, Finding, Level, Status};
 use apelora_fencing::ReasonCode;
-use apelora_fencing::condition::MemberState;
+use apelora_status::condition::MemberState;
 
 use crate::facts::{Facts, Server};
 use crate::headline::{CANNOT_TELL, Outcome, all_clear, count_protected, failed_servers, is_planned};

@@ -3,9 +3,9 @@
 //! The finding is stored with the member, so it shows whether or not a worker leads.
 
 use apelora_api::{Finding, FindingCode as Code};
-use apelora_fencing::Product;
-use apelora_fencing::foreign_text::{quotable, shell_quote};
 use apelora_fencing::stored_rows::DoubleRun;
+use apelora_status::Product;
+use apelora_status::foreign_text::{quotable, shell_quote};
 
 use crate::facts::{Facts, Server};
 use crate::findings::finding;

@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use apelora_api::NetworkLease;
 use apelora_fencing::cluster_view::ListedStatus;
-use apelora_fencing::condition::{Condition, MemberState};
-use apelora_fencing::layout::Layout;
-use apelora_fencing::outage::ClusterOutage;
 use apelora_fencing::restart_plan::PlanKind;
-use apelora_fencing::status::{AwayInstances, InstanceStatus, MapStatus, MemberStatus};
 use apelora_fencing::stored_rows::DoubleRun;
-use apelora_fencing::upkeep::Upkeep;
-use apelora_fencing::worker_report::WorkerReport;
-use apelora_fencing::{MemberName, Product, ProofKind, ReasonCode};
+use apelora_fencing::{MemberName, ProofKind, ReasonCode};
+use apelora_status::Product;
+use apelora_status::condition::{Condition, MemberState};
+use apelora_status::document::{AwayInstances, InstanceStatus, MapStatus, MemberStatus};
+use apelora_status::layout::Layout;
+use apelora_status::outage::ClusterOutage;
+use apelora_status::upkeep::Upkeep;
+use apelora_status::worker_report::WorkerReport;
 
 use crate::instances::is_restarting;
 

@@ -1,10 +1,11 @@
 //! Answers whether anything is down now: servers that have failed or are in planned work, and their instances.
 
 use apelora_api::{Activity, Finding, FindingCode as Code, FindingKind, Level, NetworkLease};
-use apelora_fencing::condition::{MemberState, persistent_reason_text};
-use apelora_fencing::foreign_text::{quotable, shell_quote};
-use apelora_fencing::status::InstanceStatus;
-use apelora_fencing::{Product, ReasonCode};
+use apelora_fencing::ReasonCode;
+use apelora_status::Product;
+use apelora_status::condition::{MemberState, persistent_reason_text};
+use apelora_status::document::InstanceStatus;
+use apelora_status::foreign_text::{quotable, shell_quote};
 
 use crate::facts::{CurrentPass, Facts, Server};
 use crate::findings::{Draft, call, finding, remedy_on};

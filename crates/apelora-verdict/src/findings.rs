@@ -1,7 +1,8 @@
 //! Builds findings from their rows in the table.
 
 use apelora_api::{Finding, FindingCode, FindingKind, Level, OpenEnum};
-use apelora_fencing::{MemberName, Product};
+use apelora_fencing::MemberName;
+use apelora_status::Product;
 
 use crate::text::Names;
 

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use apelora_api::{
     Activity, Finding, FindingCode as Code, Level, NetworkLease, OpenEnum, ServerStatus, Status, Unarmed,
 };
-use apelora_fencing::condition::MemberState;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::{ProofKind, ReasonCode};
+use apelora_status::condition::MemberState;
 
 use crate::facts::{Facts, Server};
 use crate::instances::{Placed, has_activity, is_restarting, label, step};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use apelora_api::{Finding, FindingCode as Code, Level};
-use apelora_fencing::foreign_text::{quotable, shell_quote};
-use apelora_fencing::worker_report::WorkerReport;
 use apelora_sharing::{HostReport, REPORT_LIFETIME, Role, Shared};
+use apelora_status::foreign_text::{quotable, shell_quote};
+use apelora_status::worker_report::WorkerReport;
 
 use crate::facts::{Facts, LeaderView, Server};
 use crate::findings::{Draft, call, finding};

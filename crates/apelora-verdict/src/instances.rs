@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 
 use apelora_api::{Activity, OpenEnum};
 use apelora_fencing::MemberName;
-use apelora_fencing::condition::MemberState;
-use apelora_fencing::recovery::{InstanceId, RestartStep};
+use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::StayReason;
-use apelora_fencing::status::InstanceStatus;
+use apelora_status::condition::MemberState;
+use apelora_status::document::InstanceStatus;
+use apelora_status::text::instance_label;
 
 use crate::facts::Server;
 
@@ -60,7 +61,7 @@ pub(crate) fn has_activity(status: &InstanceStatus, activity: Activity) -> bool 
 
 /// The instance's name for people. It includes the project, unless that is `default`.
 pub(crate) fn label(status: &InstanceStatus) -> String {
-    InstanceId::label(&status.project, &status.name)
+    instance_label(&status.project, &status.name)
 }
 
 impl Placed<'_> {

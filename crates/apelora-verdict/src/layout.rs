@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use apelora_api::{Finding, FindingCode as Code};
-use apelora_fencing::foreign_text::{quotable, shell_quote};
-use apelora_fencing::layout::{Layout, NicTie};
-use apelora_fencing::recovery::InstanceId;
+use apelora_fencing::MemberName;
 use apelora_fencing::restart_plan::StayReason;
-use apelora_fencing::{MemberName, Product};
+use apelora_status::Product;
+use apelora_status::foreign_text::{quotable, shell_quote};
+use apelora_status::layout::{Layout, NicTie};
+use apelora_status::text::instance_label;
 
 use crate::facts::{CurrentPass, Facts};
 use crate::findings::finding;
@@ -82,7 +83,7 @@ fn nics(tie: &NicTie) -> String {
 
 /// Names the instances that are no risk now, such as stopped ones, if a NIC may be theirs alone.
 fn other_owners(tie: &NicTie, named: &Names) -> String {
-    let labels = tie.instances.iter().map(|(project, name)| InstanceId::label(project, name));
+    let labels = tie.instances.iter().map(|(project, name)| instance_label(project, name));
     let others: Names = labels.filter(|it| tie.nics.len() > 1 && !named.0.contains(it)).collect();
     if others.is_empty() { String::new() } else { format!(" That includes the NICs of {others}.") }
 }

@@ -1,7 +1,7 @@
 //! The verdict on a cluster: whether anything is down, and whether it would survive the loss of any one server.
 //!
 //! [`verdict()`] is a pure function. It does not judge power-offs or restarts itself: the leader publishes what
-//! its guards and its restart plan say about each member ([`apelora_fencing::forecast`]). This crate adds what
+//! its guards and its restart plan say about each member ([`apelora_status::forecast`]). This crate adds what
 //! the leader cannot know, such as who would lead next, and puts the result into words. Each finding has a row
 //! in the table of [`apelora_api::FindingCode`].
 
@@ -9,6 +9,7 @@ mod bmc_maps;
 mod brief;
 mod capacity;
 mod double_runs;
+pub mod evacuation;
 mod facts;
 mod failures;
 mod findings;
@@ -18,6 +19,7 @@ mod hosts;
 mod instances;
 mod layout;
 mod missing_view;
+pub mod move_back;
 mod notes;
 mod protection;
 mod quorum;

@@ -2,10 +2,11 @@
 
 use apelora_api::{Finding, FindingCode as Code, Level, OpenEnum, Unarmed, Valve};
 use apelora_fencing::ReasonCode;
-use apelora_fencing::foreign_text::quotable;
-use apelora_fencing::network_lease::NetworkLeaseStatus;
 use apelora_fencing::wait::Wait;
 use apelora_lease::LEASE;
+use apelora_status::foreign_text::quotable;
+use apelora_status::network_lease::NetworkLeaseStatus;
+use apelora_status::text::ReasonText as _;
 
 use crate::facts::{CurrentPass, Facts, LeaderView, Server};
 use crate::findings::{call, finding, remedy_on};

@@ -3,12 +3,12 @@
 use std::net::IpAddr;
 
 use apelora_api::{Activity, Finding, FindingCode as Code};
-use apelora_fencing::Product;
-use apelora_fencing::condition::MemberState;
-use apelora_fencing::forecast::Gap;
-use apelora_fencing::foreign_text::{quotable, shell_quote};
-use apelora_fencing::product::{OLD_LXD_LIMITS, return_by_hand};
-use apelora_fencing::status::Health;
+use apelora_fencing::restart_plan::Health;
+use apelora_status::Product;
+use apelora_status::condition::MemberState;
+use apelora_status::forecast::Gap;
+use apelora_status::foreign_text::{quotable, shell_quote};
+use apelora_status::product::{OLD_LXD_LIMITS, return_by_hand};
 
 use crate::facts::{CurrentPass, Facts, Server};
 use crate::findings::{Draft, finding};

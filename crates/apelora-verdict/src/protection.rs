@@ -5,13 +5,14 @@ mod remedies;
 use std::collections::BTreeMap;
 
 use apelora_api::{OpenEnum, Unarmed, ValveGap};
-use apelora_fencing::condition::MemberState;
-use apelora_fencing::forecast::Doubt;
-use apelora_fencing::layout::Service;
 use apelora_fencing::proof_kind::NetworkLeaseRule;
 use apelora_fencing::restart_plan::StayReason;
-use apelora_fencing::{MemberName, Product, ProofKind, ReasonCode, Way};
+use apelora_fencing::{MemberName, ProofKind, ReasonCode, Way};
 use apelora_lease::roster::peers_for_proof;
+use apelora_status::Product;
+use apelora_status::condition::MemberState;
+use apelora_status::forecast::Doubt;
+use apelora_status::layout::Service;
 
 pub(crate) use self::remedies::findings;
 use crate::facts::{CurrentPass, Facts, Server};

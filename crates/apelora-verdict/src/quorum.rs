@@ -1,7 +1,7 @@
 //! Finds the members whose failure would cost a replicated database its quorum.
 
-use apelora_fencing::layout::{Layout, Quorum};
 use apelora_fencing::{MemberName, ReasonCode};
+use apelora_status::layout::{Layout, Quorum};
 
 use crate::facts::Facts;
 use crate::protection::Cause;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use apelora_api::Activity;
-use apelora_fencing::worker_report::{Host, WorkerReport};
 use apelora_fencing::{MemberName, Way};
 use apelora_sharing::Role;
+use apelora_status::worker_report::{Host, WorkerReport};
 
 use crate::facts::Facts;
 use crate::instances::{Placed, has_activity};

@@ -10,14 +10,15 @@ mod quorum;
 mod upkeep;
 mod work_safety;
 
+use apelora_fencing::ProofKind;
 use apelora_fencing::cluster_view::ListedStatus;
-use apelora_fencing::condition::{Condition, MemberState};
-use apelora_fencing::forecast::Forecast;
-use apelora_fencing::layout::Layout;
-use apelora_fencing::status::{InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus};
 use apelora_fencing::stored_rows::DoubleRun;
-use apelora_fencing::worker_report::{Host, WorkerReport};
-use apelora_fencing::{Product, ProofKind};
+use apelora_status::Product;
+use apelora_status::condition::{Condition, MemberState};
+use apelora_status::document::{InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus};
+use apelora_status::forecast::Forecast;
+use apelora_status::layout::Layout;
+use apelora_status::worker_report::{Host, WorkerReport};
 
 use super::*;
 
@@ -296,7 +297,7 @@ fn a_healthy_cluster_is_protected() {
 
 #[test]
 fn recent_cluster_outage_replaces_the_all_clear() {
-    let outage = apelora_fencing::outage::ClusterOutage { from: 100, until: Some(170), is_observed: true };
+    let outage = apelora_status::outage::ClusterOutage { from: 100, until: Some(170), is_observed: true };
     let status =
         Cluster::new().judge(None, |facts| verdict(&Facts { recent_outage: Some(outage), ..facts.clone() }));
     let expected = "4 of 4 servers are protected. A cluster outage ended recently: check the instances.";

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use apelora_api::{Finding, FindingCode as Code, Level};
-use apelora_fencing::foreign_text::quotable;
-use apelora_fencing::time::format_duration;
-use apelora_fencing::upkeep::{Certificate, Purpose, Upkeep};
+use apelora_status::foreign_text::quotable;
+use apelora_status::time::format_duration;
+use apelora_status::upkeep::{Certificate, Purpose, Upkeep};
 
 use crate::facts::Facts;
 use crate::findings::{Draft, finding};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use apelora_api::{Activity, Finding, FindingCode as Code, Level, NetworkLease, OpenEnum, Unarmed, Valve};
-use apelora_fencing::foreign_text::quotable;
+use apelora_status::foreign_text::quotable;
 
 use crate::facts::{CurrentPass, Facts, Server};
 use crate::findings::{Draft, call, finding};

@@ -3,14 +3,14 @@
 use apelora_api::{
     Leader, Member, NetworkLease, Objection, ObjectionCode as Code, OpenEnum, PowerLock, WorkSafety,
 };
-use apelora_fencing::Product;
 use apelora_fencing::cluster_view::{ListedStatus, is_minority};
-use apelora_fencing::condition::MemberState;
-use apelora_fencing::foreign_text::shell_quote;
-use apelora_fencing::layout::Quorum;
 use apelora_fencing::network_lease::Unarmed;
 use apelora_lease::Valve;
 use apelora_lease::roster::peers_for_lease;
+use apelora_status::Product;
+use apelora_status::condition::MemberState;
+use apelora_status::foreign_text::shell_quote;
+use apelora_status::layout::Quorum;
 
 use crate::facts::{Facts, LeaderView};
 use crate::instances;

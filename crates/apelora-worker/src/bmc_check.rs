@@ -9,12 +9,13 @@ use std::time::Duration;
 use apelora_fencing::bmc_map::{Access, BmcMap, CipherSuite, MapEntry, Provider};
 use apelora_fencing::identity::{ByteOrder, IdentityMatch, RawIdentity};
 use apelora_fencing::proof::{PowerState, Reported};
-use apelora_fencing::status::Health;
+use apelora_fencing::restart_plan::Health;
 use apelora_fencing::time::millis;
 use apelora_fencing::{MemberName, ReasonCode, Ticket};
 use apelora_http::CertificateSummary;
 use apelora_leader::event::{BmcError, SessionMode, Target};
 use apelora_maintenance::json::format_iso;
+use apelora_status::text::{Describe as _, ReasonText as _};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
@@ -314,7 +315,7 @@ fn evaluate_reading(
         RawIdentity::Missing => None,
     };
     match target.entry.identity.check(&reported.identity) {
-        Err(err) => return row.failure = Some(CheckFailure::new(err.reason(), err)),
+        Err(err) => return row.failure = Some(CheckFailure::new(err.reason(), err.describe())),
         Ok(IdentityMatch::Uuid(_, order)) => row.byte_order = Some(order),
         Ok(IdentityMatch::LabName(_)) => {}
     }

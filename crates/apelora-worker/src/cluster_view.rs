@@ -11,9 +11,10 @@ use apelora_fencing::cluster_view::{
     SecondView, ViewError,
 };
 use apelora_fencing::ids::ClusterId;
-use apelora_fencing::layout::Quorum;
-use apelora_fencing::{BootTime, MemberName, Product};
+use apelora_fencing::{BootTime, MemberName};
 use apelora_incus::{HealingSetting, IncusError, Member, ServerInfo};
+use apelora_status::Product;
+use apelora_status::layout::Quorum;
 
 /// The failure domain to use if a member has none configured.
 const DEFAULT_FAILURE_DOMAIN: &str = "default";

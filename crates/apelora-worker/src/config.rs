@@ -10,10 +10,11 @@ use std::time::Duration;
 use apelora_fencing::Limits;
 use apelora_fencing::dry_run::OwnMode;
 use apelora_fencing::limits::LimitError;
-use apelora_fencing::status::SettingStatus;
 use apelora_fencing::storage_lease::LeaseConfig;
 use apelora_http::{ClientIdentity, Endpoint, Trust};
 use apelora_incus::Client;
+use apelora_status::document::SettingStatus;
+use apelora_status::text::Describe as _;
 
 use crate::cluster_trust::ClusterTrust;
 use crate::network_lease::Agents;
@@ -65,7 +66,7 @@ pub struct WorkerConfig {
     /// Is false while this host's configuration is older than that of the other hosts. The worker then takes no lead.
     pub has_caught_up: Option<tokio::sync::watch::Receiver<bool>>,
     /// The backups and certificates of this host, for the worker's report.
-    pub upkeep: Option<tokio::sync::watch::Receiver<apelora_fencing::upkeep::Upkeep>>,
+    pub upkeep: Option<tokio::sync::watch::Receiver<apelora_status::upkeep::Upkeep>>,
 }
 
 /// Connection to the Incus cluster, and facts about it that the operator attests.
@@ -133,8 +134,8 @@ impl Default for Intervals {
 #[derive(Debug, thiserror::Error)]
 pub enum WorkerError {
     /// A time limit is out of range.
-    #[error(transparent)]
-    Limits(#[from] LimitError),
+    #[error("{}", .0.describe())]
+    Limits(LimitError),
     /// A setting is invalid.
     #[error("{setting}: {problem}")]
     Setting {
@@ -226,14 +227,15 @@ impl WorkerConfig {
     pub(crate) fn check(&self) -> Result<(), WorkerError> {
         let Limits { fence_after, pass_interval, boot_time, .. } = &self.limits;
         let configured =
-            Limits::configured(fence_after.as_secs(), pass_interval.as_secs(), boot_time.as_secs())?;
+            Limits::configured(fence_after.as_secs(), pass_interval.as_secs(), boot_time.as_secs())
+                .map_err(WorkerError::Limits)?;
         if configured != self.limits {
             // `fence_after`, `pass_interval` and `boot_time` are the only configurable limits.
             let rule = self
                 .limits
                 .violated_constraint()
                 .unwrap_or("whole seconds, and the built-in values for all other limits");
-            return Err(LimitError::Relation { rule }.into());
+            return Err(WorkerError::Limits(LimitError::Relation { rule }));
         }
         if self.host.is_empty() || self.host.len() > 255 || self.host.chars().any(char::is_control) {
             return Err(invalid("APELORA_HOST", "give the service a name of 1 to 255 printable characters"));

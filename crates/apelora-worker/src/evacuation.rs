@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
-use apelora_fencing::evacuation::Survey;
 use apelora_http::Endpoint;
 use apelora_incus::{Client, IncusError, Member, OperationOutcome, RefusalKind, View};
+use apelora_verdict::evacuation::Survey;
 use futures_util::future::{BoxFuture, FutureExt as _, join_all, select_ok};
 use tokio::time::Instant;
 

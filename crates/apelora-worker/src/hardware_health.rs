@@ -7,8 +7,9 @@ use std::sync::Mutex;
 
 use apelora_fencing::MemberName;
 use apelora_fencing::bmc_map::BmcMap;
-use apelora_fencing::condition::MemberState;
-use apelora_fencing::status::{Health, MemberStatus};
+use apelora_fencing::restart_plan::Health;
+use apelora_status::condition::MemberState;
+use apelora_status::document::MemberStatus;
 
 use crate::shared_state::lock;
 

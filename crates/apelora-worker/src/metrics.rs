@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use apelora_fencing::bmc_map::{MapState, Provider};
 use apelora_fencing::proof_kind::ProofKind;
-use apelora_fencing::status::MemberStatus;
 use apelora_fencing::storage_lease::LeaseReading;
 use apelora_fencing::write::{AuditAction, AuditRow, RecordOutcome};
 use apelora_fencing::{Epoch, MemberName, ReasonCode, Way};
+use apelora_status::document::MemberStatus;
 use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

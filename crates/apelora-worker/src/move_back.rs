@@ -1,6 +1,6 @@
 //! Returns the instances that recoveries took away from a member (`apelora member move-back`).
 //!
-//! This runs only at an operator's request. [`apelora_fencing::move_back`] makes the plan.
+//! This runs only at an operator's request. [`apelora_verdict::move_back`] makes the plan.
 
 mod batch;
 mod reading;
@@ -10,8 +10,8 @@ mod tests;
 use std::time::Duration;
 
 use apelora_fencing::MemberName;
-use apelora_fencing::move_back::{MoveBackPlan, MoveBackRefusal, ReturnMethod, ReturningInstance};
 use apelora_incus::{Client, IncusError, Member};
+use apelora_verdict::move_back::{MoveBackPlan, MoveBackRefusal, ReturnMethod, ReturningInstance};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::cluster_view::ListedStatus;
-use apelora_fencing::condition::Condition;
 use apelora_fencing::proof::{PowerState, SendAnswer};
 use apelora_fencing::proof_kind::ProofKind;
-use apelora_fencing::status::Health;
+use apelora_fencing::restart_plan::Health;
 use apelora_fencing::write::{LockTakeover, RecordOutcome};
 use apelora_fencing::{Epoch, MemberName, ReasonCode, RecordId};
 use apelora_leader::event::StepDownCause;
+use apelora_status::condition::Condition;
 use apelora_store::CreatedNode;
 use tokio::sync::mpsc;
 use tracing::{Level, debug, error, info, warn};

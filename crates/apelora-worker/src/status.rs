@@ -2,16 +2,15 @@
 
 use std::fmt::Write as _;
 
-use apelora_fencing::OpenEnum;
-use apelora_fencing::dry_run::{SETTING, SWITCH_SOURCE};
-use apelora_fencing::status::{SettingStatus, StatusDocument, ValueSource};
+use apelora_status::OpenEnum;
+use apelora_status::document::{DRY_RUN_SETTING, SWITCH_SOURCE, SettingStatus, StatusDocument, ValueSource};
 
 use crate::config::WorkerConfig;
 
 /// Returns the worker's settings, with the value of `dry_run` that is in force while the switch is `enabled`.
 pub(crate) fn settings(config: &WorkerConfig, enabled: Option<bool>) -> Vec<SettingStatus> {
     let (mut settings, mode) = (config.effective_settings.clone(), config.own_mode());
-    if let Some(setting) = settings.iter_mut().find(|setting| setting.name == SETTING) {
+    if let Some(setting) = settings.iter_mut().find(|setting| setting.name == DRY_RUN_SETTING) {
         setting.value = u8::from(mode.is_dry_run(enabled)).to_string();
         if config.dry_run {
             setting.source = OpenEnum::Known(ValueSource::Flag);

@@ -1,5 +1,5 @@
-use apelora_fencing::condition::MemberState;
-use apelora_fencing::forecast::Doubt;
+use apelora_status::condition::MemberState;
+use apelora_status::forecast::Doubt;
 
 use super::*;
 

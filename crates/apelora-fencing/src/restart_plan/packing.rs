@@ -15,9 +15,8 @@
 use std::cmp::Reverse;
 
 use super::{
-    FreeMemory, GroupCounts, GroupRule, Instance, MemberCapacity, PlacementGroup, Request, StayReason,
+    FreeMemory, GroupCounts, GroupRule, Health, Instance, MemberCapacity, PlacementGroup, Request, StayReason,
 };
-use crate::status::Health;
 
 /// The memory booked for a running instance without a limit, so that such instances are spread too.
 const NOMINAL_MEMORY: u64 = 256 << 20;

@@ -50,10 +50,11 @@ impl GroupRule {
 
 /// How many instances of each placement group each member has.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct GroupCounts(BTreeMap<String, BTreeMap<MemberName, usize>>);
+pub struct GroupCounts(BTreeMap<String, BTreeMap<MemberName, usize>>);
 
 impl GroupCounts {
-    pub(crate) fn add(&mut self, group: &PlacementGroup, member: &MemberName) {
+    /// Counts one more instance of `group` on `member`.
+    pub fn add(&mut self, group: &PlacementGroup, member: &MemberName) {
         *self.0.entry(group.id.clone()).or_default().entry(member.clone()).or_default() += 1;
     }
 
@@ -69,7 +70,7 @@ impl GroupCounts {
     }
 
     /// Whether `member` may take one more instance of `group`.
-    pub(crate) fn allows(&self, group: &PlacementGroup, member: &MemberName) -> bool {
+    pub fn allows(&self, group: &PlacementGroup, member: &MemberName) -> bool {
         let own = self.count(group, member);
         match group.rule {
             GroupRule::SpreadStrict => own == 0,

@@ -30,15 +30,21 @@ impl LeaseConfig {
 
 /// The name in a storage lease.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum OwnerName<'a> {
+pub enum OwnerName<'a> {
     /// sanlock's default, `UUID.HOST`.
-    Generated { uuid: &'a str, host: &'a str },
+    Generated {
+        /// The UUID that the daemon chose.
+        uuid: &'a str,
+        /// The host name, which may be truncated.
+        host: &'a str,
+    },
     /// Any other name (`our_host_name`).
     Configured(&'a str),
 }
 
 impl<'a> OwnerName<'a> {
-    pub(super) fn parse(name: &'a str) -> Self {
+    /// Classifies the owner name of a lease.
+    pub fn parse(name: &'a str) -> Self {
         match name.split_once('.') {
             Some((uuid, host)) if uuid.len() == UUID_BYTES && Uuid::try_parse(uuid).is_ok() => {
                 Self::Generated { uuid, host }
@@ -48,7 +54,7 @@ impl<'a> OwnerName<'a> {
     }
 
     /// Whether this could be the name of `member`.
-    pub(super) fn fits(self, member: &MemberName) -> bool {
+    pub fn fits(self, member: &MemberName) -> bool {
         match self {
             Self::Generated { host, .. } => {
                 matches_host_name(member.as_str(), host, UUID_BYTES + 1 + host.len() >= MAX_NAME_BYTES)
@@ -57,7 +63,8 @@ impl<'a> OwnerName<'a> {
         }
     }
 
-    pub(super) fn begins_with(self, hardware: SystemUuid) -> bool {
+    /// Whether the name begins with this hardware UUID.
+    pub fn begins_with(self, hardware: SystemUuid) -> bool {
         matches!(self, Self::Generated { uuid, .. } if uuid.eq_ignore_ascii_case(&hardware.to_string()))
     }
 }

@@ -4,6 +4,7 @@ use apelora_fencing::guard::Finding;
 use apelora_fencing::proof_kind::{NetworkLeaseRule, ProofKind, ProofRules, Recheck};
 use apelora_fencing::reason::ReasonCode;
 use apelora_fencing::{Limits, decide};
+use apelora_status::text::{ProofText, ReasonText as _};
 
 fn page(name: &str) -> String {
     let root = crate::data::root();
@@ -27,8 +28,7 @@ fn the_table_of_proofs_is_that_of_the_rules() {
     fn yes(holds: bool) -> &'static str {
         if holds { "yes" } else { "no" }
     }
-    let rows: [(&str, Cell); 11] = [
-        ("holds because", |rules| rules.evidence),
+    let rows: [(&str, Cell); 10] = [
         ("given by", |rules| if rules.is_persons_word { "a person" } else { "the leader" }),
         ("ends when the BMC reads On", |rules| match rules {
             ProofRules { outlasts_power_on: true, .. } => "never",
@@ -64,6 +64,7 @@ fn the_table_of_proofs_is_that_of_the_rules() {
     };
     let mut table = line("rule", &|kind| format!("`{}`", kind.as_str()));
     table += &format!("|---|{}\n", "---|".repeat(ProofKind::ALL.len()));
+    table += &line("holds because", &|kind| ProofText::of(kind).evidence.to_owned());
     table.extend(rows.map(|(name, cell)| line(name, &|kind| cell(kind.rules()).to_owned())));
     assert!(page("fencing.md").contains(&table), "docs/fencing.md must have this table:\n{table}");
 }

@@ -7,8 +7,9 @@ use apelora_fencing::decide::{Action, decide};
 use apelora_fencing::decision_input::{BmcPause, MemberFacts, World};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::reason::ReasonCode;
-use apelora_fencing::replay::Case;
 use apelora_fencing::{Limits, MemberName};
+use apelora_status::replay::Case;
+use apelora_status::text::{Describe, ReasonText as _};
 
 #[derive(serde::Deserialize)]
 struct Vectors {
@@ -226,11 +227,11 @@ fn every_finding_says_its_numbers() {
     s1(&mut world).offline_for = Some(Duration::from_millis(12_300));
     let decision = decide(&world, &Limits::PRODUCTION);
     let verdict = decision.verdict(&"s1".into()).unwrap();
-    let all: Vec<_> = verdict.findings.iter().map(ToString::to_string).collect();
+    let all: Vec<_> = verdict.findings.iter().map(Describe::describe).collect();
     assert!(all.iter().any(|s| s.contains("12.3 s") && s.contains("30.0 s")), "{all:#?}");
     assert!(all.iter().any(|s| s.contains("1 of 3 members")), "{all:#?}");
     assert!(all.iter().all(|s| s.ends_with('.')), "{all:#?}");
-    assert!(verdict.sentence().contains("12.3 s"));
+    assert!(verdict.describe().contains("12.3 s"));
 }
 
 /// A finding shows the values that the guard checked, including the remaining time of a BMC pause.
@@ -241,7 +242,7 @@ fn a_finding_tells_its_numbers() {
         change(&mut world);
         let decision = decide(&world, &Limits::PRODUCTION);
         let verdict = decision.verdict(&MemberName::from("s1")).unwrap();
-        verdict.findings.iter().find(|f| !f.holds()).unwrap().to_string()
+        verdict.findings.iter().find(|f| !f.holds()).unwrap().describe()
     };
     let pause: Change = |w| {
         let left = Duration::from_millis(26_100);

@@ -1,6 +1,6 @@
 //! Tests of `apelora fence replay`.
 
-use apelora_fencing::replay::{ReplayError, ReplaySummary, replay};
+use apelora_status::replay::{ReplayError, ReplaySummary, replay};
 
 fn run(input: &str) -> (Result<ReplaySummary, ReplayError>, Vec<serde_json::Value>) {
     let mut output = Vec::new();

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use apelora_fencing::status::ValueSource;
+use apelora_status::document::ValueSource;
 use apelora_text::env_file;
 use apelora_worker::IncusConfig;
 

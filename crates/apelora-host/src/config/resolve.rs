@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use apelora_fencing::OpenEnum;
-use apelora_fencing::status::{SettingStatus, ValueSource};
+use apelora_status::OpenEnum;
+use apelora_status::document::{SettingStatus, ValueSource};
 use apelora_store::DatabaseUrl;
 use apelora_text::{Position, look_alike};
 pub(crate) use spelling::thousands_doubt;

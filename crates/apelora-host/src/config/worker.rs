@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use apelora_fencing::Limits;
 use apelora_http::{ClientIdentity, Endpoint, Trust};
+use apelora_status::text::Describe as _;
 use apelora_worker::{IncusConfig, incus_endpoint};
 
 use super::database::{DatabaseSettings, LogSettings};
@@ -167,7 +168,8 @@ impl Configuration for WorkerOptions {
         Ok(Self {
             database: DatabaseSettings::build(values)?,
             worker,
-            limits: Limits::configured(fence_after, pass_interval, boot_time).map_err(UsageError::new)?,
+            limits: Limits::configured(fence_after, pass_interval, boot_time)
+                .map_err(|error| UsageError::new(error.describe()))?,
             incus: IncusConfig::build(values)?,
             bmcs: BmcSettings::build(values)?,
             storage_leases,

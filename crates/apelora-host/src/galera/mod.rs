@@ -19,8 +19,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use apelora_fencing::upkeep::DatabaseOutage;
 use apelora_galera::Record;
+use apelora_status::upkeep::DatabaseOutage;
 
 use crate::command_error::CommandError;
 use crate::config::Installation;

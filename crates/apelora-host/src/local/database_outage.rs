@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
-use apelora_fencing::upkeep::DatabaseOutage;
+use apelora_status::upkeep::DatabaseOutage;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 

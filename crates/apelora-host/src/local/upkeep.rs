@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use apelora_fencing::upkeep::{Certificate, Purpose, Upkeep};
+use apelora_status::upkeep::{Certificate, Purpose, Upkeep};
 use tokio::sync::watch;
 
 use super::settings::{NAMES, Settings};

@@ -1,6 +1,6 @@
 //! Runs a bar, which takes the place of a power-off where the BMC fails. It has the same record, intent and permit.
 
-use apelora_fencing::write::{CommitError, Committed, EvidenceKind};
+use apelora_fencing::write::{CommitError, Committed, EvidenceDetail, EvidenceKind};
 use apelora_fencing::{BootTime, ReasonCode, Ticket};
 use apelora_lease::{Round, Standing, WAIT};
 
@@ -85,8 +85,7 @@ impl PowerOff {
         }
         *sent_at = Some(now);
         if is_first {
-            let detail = format!("a majority holds timed promises to boot {boot}, and is told to bar it");
-            self.add_evidence(now, EvidenceKind::Lease, &detail);
+            self.add_evidence(now, EvidenceKind::Lease, EvidenceDetail::BarSent(boot));
         }
         Some(boot)
     }
@@ -109,14 +108,11 @@ impl PowerOff {
             _ if self.seen_alive => self.close_record(cx, ReasonCode::BackOnline, None),
             _ if has_booted => self.close_record(cx, ReasonCode::NewBoot, None),
             (_, Standing::CutOff) => {
-                let detail = "a majority has barred the boot, and their promises have run out";
-                self.add_evidence(cx.now, EvidenceKind::Lease, detail);
+                self.add_evidence(cx.now, EvidenceKind::Lease, EvidenceDetail::LeaseExpired);
                 self.close_record(cx, objection.unwrap_or(ReasonCode::CutOff), None);
             }
             (BarStep::Sending { .. }, Standing::Barred(left)) => {
-                let detail =
-                    format!("a majority has barred the boot; their promises last {} s more", left.as_secs());
-                self.add_evidence(cx.now, EvidenceKind::Lease, &detail);
+                self.add_evidence(cx.now, EvidenceKind::Lease, EvidenceDetail::BarConfirmed(left));
                 let give_up_at = cx.now + WAIT + cx.limits.send_deadline;
                 self.phase = Phase::Barring(boot, BarStep::Confirmed { give_up_at });
             }

@@ -2,6 +2,7 @@
 
 use apelora_fencing::identity::IdentityError;
 use apelora_fencing::proof::{PowerState, Reading, SendAnswer, SendReport};
+use apelora_fencing::write::EvidenceDetail::{Reported, WrongIdentity};
 use apelora_fencing::write::EvidenceKind;
 use apelora_fencing::{ReasonCode, Ticket};
 
@@ -15,8 +16,10 @@ impl PowerOff {
     /// Handles the result of opening a BMC session.
     pub(crate) fn on_opened(&mut self, cx: &mut EventContext<'_>, result: Result<(), BmcError>) {
         match &result {
-            Ok(()) => self.add_evidence(cx.now, EvidenceKind::Opened, ""),
-            Err(error) => self.add_evidence(cx.now, EvidenceKind::Error(error.reason), &error.detail),
+            Ok(()) => self.add_evidence(cx.now, EvidenceKind::Opened, Reported(String::new())),
+            Err(error) => {
+                self.add_evidence(cx.now, EvidenceKind::Error(error.reason), Reported(error.detail.clone()))
+            }
         }
         match (&mut self.phase, result) {
             (Phase::OpeningSession(plan, session), Ok(())) => {
@@ -72,7 +75,7 @@ impl PowerOff {
         let reported = match done.result {
             Ok(reported) => reported,
             Err(error) => {
-                self.add_evidence(cx.now, EvidenceKind::Error(error.reason), &error.detail);
+                self.add_evidence(cx.now, EvidenceKind::Error(error.reason), Reported(error.detail.clone()));
                 self.close_session(cx);
                 self.on_read_failure(cx, &error);
                 return None;
@@ -82,7 +85,11 @@ impl PowerOff {
             Ok(reading) => {
                 let next = dialogue.on_power(cx.now, &reading, self.seen_alive, cx.limits);
                 let entry = dialogue.bmc.entry.clone();
-                self.add_evidence(cx.now, EvidenceKind::Power(reading.power()), &reported.detail);
+                self.add_evidence(
+                    cx.now,
+                    EvidenceKind::Power(reading.power()),
+                    Reported(reported.detail.clone()),
+                );
                 match next {
                     AfterReading::Wait => self.schedule_reading(cx, Some(session)),
                     AfterReading::AskPermit(plan) => {
@@ -121,7 +128,7 @@ impl PowerOff {
     fn on_wrong_server(&mut self, cx: &mut EventContext<'_>, error: &IdentityError) {
         let matched_before = matches!(&self.phase, Phase::InDialogue(dialogue) if dialogue.has_answered());
         let reason = if matched_before { ReasonCode::UuidChanged } else { error.reason() };
-        self.add_evidence(cx.now, EvidenceKind::Error(reason), &error.to_string());
+        self.add_evidence(cx.now, EvidenceKind::Error(reason), WrongIdentity(error.clone()));
         self.close_record(cx, reason, None);
     }
 
@@ -129,7 +136,7 @@ impl PowerOff {
     pub(crate) fn on_sent(&mut self, cx: &mut EventContext<'_>, report: SendReport) {
         let (answer, is_first) = (report.answer, !self.may_have_sent());
         self.retry_at = report.retry_after.map(|pause| report.ended + pause);
-        self.add_evidence(cx.now, EvidenceKind::Sent(answer), &report.detail);
+        self.add_evidence(cx.now, EvidenceKind::Sent(answer), Reported(report.detail.clone()));
         if let Phase::InDialogue(dialogue) = &mut self.phase {
             dialogue.on_sent(report, cx.limits);
         }

@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::ListedStatus;
-use apelora_fencing::forecast::Doubt;
-use apelora_fencing::outage::{InstanceSample, RunState};
 use apelora_fencing::recovery::{InstanceId, RecoveryRow, RestartStep};
 use apelora_fencing::restart_plan::PlanKind;
-use apelora_fencing::status::{Activity, InstanceStatus};
 use apelora_fencing::stored_rows::ProofRow;
 use apelora_fencing::wait::Wait;
-use apelora_fencing::{BootTime, MemberName, OpenEnum};
+use apelora_fencing::{BootTime, MemberName};
+use apelora_status::OpenEnum;
+use apelora_status::document::{Activity, InstanceStatus};
+use apelora_status::forecast::Doubt;
+use apelora_status::outage::{InstanceSample, RunState};
 
 use super::Recovery;
 use super::event::{InstanceState, RestartKey};

@@ -4,6 +4,7 @@ use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
 use apelora_fencing::recovery::{InstanceId, RecoveryRow, RestartStep};
 use apelora_fencing::restart_plan::StayReason;
+use apelora_status::text::StayText as _;
 
 use super::Recovery;
 use super::context::RecoveryContext;

@@ -9,6 +9,7 @@ use apelora_fencing::restart_plan::{
     Capacity, GroupRule, Instance, Request, RestartPlan, StayReason, Targets, volume_groups,
 };
 use apelora_fencing::{BootTime, MemberName};
+use apelora_status::text::StayText as _;
 
 use super::Recovery;
 use super::context::{Poll, RETRY_PAUSE, RecoveryContext};

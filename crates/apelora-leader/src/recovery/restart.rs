@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use apelora_fencing::recovery::{InstanceId, RecoveryRow, RestartStep, StoredRestart};
 use apelora_fencing::restart_plan::StayReason;
-use apelora_fencing::time::format_duration;
 use apelora_fencing::{BootTime, MemberName, Ticket};
+use apelora_status::text::StayText as _;
+use apelora_status::time::format_duration;
 
 use super::context::{RETRY_PAUSE, RecoveryContext};
 use super::event::{InstanceState, OperationResult, RecoveryReport};

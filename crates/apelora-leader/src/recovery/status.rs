@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 
 use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
-use apelora_fencing::foreign_text::shell_quote;
 use apelora_fencing::recovery::{InstanceId, RecoveryRow, RestartStep};
 use apelora_fencing::restart_plan::{Instance, PlanKind, Request, RestartPlan, StayReason};
-use apelora_fencing::status::InstanceStatus;
 use apelora_fencing::stored_rows::MemberRow;
 use apelora_fencing::wait::Wait;
-use apelora_fencing::{BootTime, MemberName, OpenEnum};
+use apelora_fencing::{BootTime, MemberName};
+use apelora_status::OpenEnum;
+use apelora_status::document::InstanceStatus;
+use apelora_status::foreign_text::shell_quote;
+use apelora_status::text::{StayText as _, instance_label};
 
 use super::Recovery;
 use super::cut_off::{is_only_cut_off, valve_gap};
@@ -78,7 +80,7 @@ impl Recovery {
         }
         let own = self.inventory.on_member(member).filter_map(|(_, entry)| entry.settings.as_deref());
         own.filter(|it| it.was_running && !it.is_running)
-            .map(|it| InstanceId::label(&it.project, &it.name))
+            .map(|it| instance_label(&it.project, &it.name))
             .collect()
     }
 
@@ -91,7 +93,7 @@ impl Recovery {
         let is_tied =
             |it: &Instance| away.iter().any(|other| must_run(other) && other.shares_volume_with(it));
         let staying = away.iter().filter(|it| must_run(it) || is_tied(it));
-        staying.map(|it| InstanceId::label(&it.project, &it.name)).collect()
+        staying.map(|it| instance_label(&it.project, &it.name)).collect()
     }
 
     /// Describes what would happen to the instances on `member` if it were proven off now.
@@ -226,7 +228,7 @@ impl Recovery {
         let status = restart_status(row);
         let target = row.target.as_ref().map_or("another member", MemberName::as_str);
         // It may quote an error of Incus, with names that a user of Incus chose.
-        let detail = apelora_fencing::foreign_text::quotable(row.detail.trim_end_matches('.'));
+        let detail = apelora_status::foreign_text::quotable(row.detail.trim_end_matches('.'));
         let last_error = match row.attempts {
             _ if detail.is_empty() => String::new(),
             0 => format!(" Last error: {detail}."),

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::cluster_view::Healing;
-use apelora_fencing::condition::{inspection_hint, persistent_reason_text, transient_reason_text};
 use apelora_fencing::restart_plan::PlanKind;
-use apelora_fencing::time::format_duration;
+use apelora_status::condition::{inspection_hint, persistent_reason_text, transient_reason_text};
+use apelora_status::time::format_duration;
 
 use super::{Condition, MemberState, Situation};
 

@@ -1,12 +1,13 @@
 //! Explains the latest decision about a member, for `apelora fence explain`.
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::condition::persistent_reason_text;
 use apelora_fencing::decide::Action;
 use apelora_fencing::guard::{Finding, Guard};
 use apelora_fencing::reason::ReasonKind;
-use apelora_fencing::status::GuardStatus;
 use apelora_fencing::stored_rows::RecordStatus;
+use apelora_status::condition::persistent_reason_text;
+use apelora_status::document::GuardStatus;
+use apelora_status::text::{Describe as _, ReasonText as _};
 
 use super::Situation;
 
@@ -28,7 +29,7 @@ impl Situation<'_> {
         let is_sent = self.power_off == Some(RecordStatus::Sent);
         match self.failure().filter(|_| is_allowed && !is_bar && !is_sent) {
             Some(failure) => failure.sentence().to_owned(),
-            None => self.verdict.sentence(),
+            None => self.verdict.describe(),
         }
     }
 

@@ -1,9 +1,10 @@
 //! Summarizes the restarts of a failed member's instances.
 
+use apelora_fencing::MemberName;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::PlanKind;
-use apelora_fencing::status::{Activity, InstanceStatus};
-use apelora_fencing::{MemberName, OpenEnum};
+use apelora_status::OpenEnum;
+use apelora_status::document::{Activity, InstanceStatus};
 
 /// Counts a failed member's instances by the state of their restart.
 #[derive(Debug, Default)]

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::ListedStatus;
-use apelora_fencing::foreign_text::shell_quote;
 use apelora_fencing::restart_plan::PlanKind;
-use apelora_fencing::status::InstanceStatus;
 use apelora_fencing::stored_rows::Boot;
-use apelora_fencing::time::format_duration;
 use apelora_fencing::wait::{FLAPPING_FAILURES, FLAPPING_TIME, Wait};
+use apelora_status::document::InstanceStatus;
+use apelora_status::foreign_text::shell_quote;
+use apelora_status::time::format_duration;
 
 use super::{Condition, MemberState, Situation};
 

@@ -1,4 +1,4 @@
-//! Makes the [forecast](apelora_fencing::forecast) from the guards, the BMC checks and the storage leases.
+//! Makes the [forecast](apelora_status::forecast) from the guards, the BMC checks and the storage leases.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,12 +6,13 @@ use std::time::Duration;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::decide::{Verdict, judge};
 use apelora_fencing::decision_input::{HardwareMatch, LeaderLeaseFacts, MemberFacts, World};
-use apelora_fencing::forecast::{Doubt, Forecast, Gap};
 use apelora_fencing::guard::MemberCounts;
 use apelora_fencing::identity::OwnUuid;
 use apelora_fencing::network_lease::BarFacts;
 use apelora_fencing::write::CheckFinding;
-use apelora_fencing::{BootTime, MemberName, OpenEnum, ProofKind, ReasonCode};
+use apelora_fencing::{BootTime, MemberName, ProofKind, ReasonCode};
+use apelora_status::OpenEnum;
+use apelora_status::forecast::{Doubt, Forecast, Gap};
 
 use crate::supervisor::{LatestPass, Supervisor};
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::{ListedMember, ListedStatus, SignOfLife};
-use apelora_fencing::outage::ValveSample;
 use apelora_fencing::proof_kind::NetworkLeaseRule;
 use apelora_fencing::storage_lease::RecordedLease;
 use apelora_fencing::stored_rows::{MemberRow, ProofRow};
 use apelora_fencing::{BootTime, Incarnation, MemberName};
 use apelora_lease::{Standing, Valve};
+use apelora_status::outage::ValveSample;
 
 use crate::member_tracker::TrackedMember;
 use crate::situation::Absence;

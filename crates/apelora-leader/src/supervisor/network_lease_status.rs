@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
-use apelora_fencing::network_lease::{NetworkLeaseStatus, Unarmed, unanswered_addresses};
-use apelora_fencing::time::format_downtime;
-use apelora_fencing::{BootTime, MemberName, OpenEnum};
+use apelora_fencing::network_lease::{Unarmed, unanswered_addresses};
+use apelora_fencing::{BootTime, MemberName};
 use apelora_lease::roster::peers_for_proof;
 use apelora_lease::{Phase, Reboot, Report, Round, Valve};
+use apelora_status::OpenEnum;
+use apelora_status::network_lease::NetworkLeaseStatus;
+use apelora_status::text::UnarmedText as _;
+use apelora_status::time::format_downtime;
 
 use crate::supervisor::Supervisor;
 
@@ -54,7 +57,7 @@ impl Supervisor {
                 )
             }
             (Some(Unarmed::Hindered), Some(hindrance), _) => {
-                apelora_fencing::foreign_text::quotable(hindrance)
+                apelora_status::foreign_text::quotable(hindrance)
             }
             (Some(unarmed), ..) => unarmed.clause(),
         };

@@ -31,7 +31,7 @@ impl Supervisor {
     ) -> Option<StepDownCause> {
         let (ticket, began) = self.awaited_pass.take_if(|(t, _)| *t == pass.ticket)?;
         if pass.view.as_ref().is_ok_and(|v| v.requested_at() < began || v.requested_at() > now) {
-            pass.view = Err(ViewError::Unreadable("it is older than the request".into()));
+            pass.view = Err(ViewError::Outdated);
         }
         if self.is_other_cluster(&mut pass) {
             return Some(StepDownCause::OtherCluster);
@@ -99,7 +99,7 @@ impl Supervisor {
             Some(true) => return true,
             Some(false) => {}
             None => {
-                pass.view = Err(ViewError::Unreadable("it may be another cluster's".into()));
+                pass.view = Err(ViewError::UnknownCluster);
                 return false;
             }
         }

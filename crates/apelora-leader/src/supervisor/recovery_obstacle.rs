@@ -4,11 +4,11 @@ use std::fmt;
 
 use apelora_fencing::bmc_map::MapState;
 use apelora_fencing::cluster_view::{ClusterView, Healing, ListedMember, ListedStatus};
-use apelora_fencing::foreign_text::shell_quote;
 use apelora_fencing::proof_kind::{NetworkLeaseRule, Recheck};
 use apelora_fencing::stored_rows::{MemberRow, ProofRow};
 use apelora_fencing::{BootTime, MemberName};
 use apelora_lease::Standing;
+use apelora_status::foreign_text::shell_quote;
 use strum::IntoStaticStr;
 
 use crate::member_tracker::TrackedMember;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_fencing::time::format_duration;
+use apelora_status::time::format_duration;
 
 use super::Diagnosis;
 use crate::message::{Content, Severity, Topic, list};

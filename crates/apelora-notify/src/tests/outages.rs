@@ -46,7 +46,7 @@ fn valves_that_open_with_the_repair_cause_no_second_call() {
         rig.play(&unreadable(), 30);
         rig.play(&repaired, seconds);
         assert_eq!(rig.topics("pager").len(), calls);
-        assert!(rig.contents("pager")[0].is_about_incident(apelora_fencing::outage::CLUSTER, false));
+        assert!(rig.contents("pager")[0].is_about_incident(apelora_status::outage::CLUSTER, false));
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use apelora_api::{Finding, FindingCode as Code, Level, Status};
-use apelora_fencing::condition::MemberState;
+use apelora_status::condition::MemberState;
 use serde::{Deserialize, Serialize};
 
 /// Whether a finding with this code replaces all findings about members.

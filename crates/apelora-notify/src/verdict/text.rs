@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use apelora_api::{Finding, Level, Status};
-use apelora_fencing::time::format_duration;
+use apelora_status::time::format_duration;
 
 use super::gist::{Concern, Urgency};
 use crate::message::{Content, Severity, Topic, list};

@@ -3,6 +3,7 @@
 use apelora_api::{Capacity, MemberDetail, NetworkLease, OpenEnum, Status};
 use apelora_fencing::ReasonCode;
 use apelora_pages::{capacity, failures, servers};
+use apelora_status::text::ReasonText as _;
 use serde_json::json;
 
 use crate::samples::{

@@ -13,9 +13,9 @@ mod nodes;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::status::SettingStatus;
-use apelora_fencing::upkeep::Upkeep;
 use apelora_maintenance::{NodeFacts, RefusedRequest, Stamp};
+use apelora_status::document::SettingStatus;
+use apelora_status::upkeep::Upkeep;
 use apelora_store::{
     ChangeError, ChangedNode, Conflict, LockedRow, NodeChange, NodeColumn, NodeKey, NodeRow, Store,
     StoreError,

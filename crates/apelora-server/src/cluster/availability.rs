@@ -1,9 +1,9 @@
 //! The downtime of servers and instances: `GET /apelora/v1/availability`.
 
 use apelora_api::{Availability, OpenEnum, PERIOD_DAYS};
-use apelora_fencing::condition::MemberState;
-use apelora_fencing::status::MemberStatus;
 use apelora_incidents::{AvailabilityInput, Spans, YEAR_SECS};
+use apelora_status::condition::MemberState;
+use apelora_status::document::MemberStatus;
 use apelora_store::OpenOutages;
 use axum::http::HeaderValue;
 use axum::response::{IntoResponse, Response};

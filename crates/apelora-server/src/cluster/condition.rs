@@ -1,9 +1,9 @@
 //! Determines a member's condition from the status document and any later database changes.
 
-use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::ids::MemberName;
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::time::format_duration;
+use apelora_status::condition::{Condition, MemberState};
+use apelora_status::time::format_duration;
 
 use super::snapshot::ClusterSnapshot;
 

@@ -14,6 +14,7 @@ use apelora_fencing::ReasonCode;
 use apelora_fencing::ids::{Incarnation, MemberName};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_maintenance::{Authority, NodeFacts, Scope};
+use apelora_status::text::ReasonText as _;
 use apelora_store::{MemberFlag, OffConfirmation, OperatorWriteError};
 use axum::extract::Path;
 use http::StatusCode;

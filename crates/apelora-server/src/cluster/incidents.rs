@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use apelora_api::{AuditRow, FenceRecord, IncidentDetail, Incidents};
 use apelora_fencing::MemberName;
-use apelora_fencing::outage::{CLUSTER, DELIVERED, Outage, UnixTime, WATCH_RESUMED};
 use apelora_incidents::{Failure, Newest, PastProof, iso, not_watched_secs, parse_id, unix_time, utc};
+use apelora_status::outage::{CLUSTER, DELIVERED, Outage, UnixTime, WATCH_RESUMED};
 use apelora_store::{AuditQuery, OpenOutages, ProofQuery, RecordQuery};
 use axum::extract::Path;
 

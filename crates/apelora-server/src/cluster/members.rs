@@ -10,8 +10,8 @@ use apelora_api::{
 };
 use apelora_fencing::ids::MemberName;
 use apelora_fencing::restart_plan::PlanKind;
-use apelora_fencing::status::MemberStatus;
 use apelora_maintenance::json::format_iso;
+use apelora_status::document::MemberStatus;
 use apelora_store::{EntryWithNode, ProofDetails, ProofQuery, RecordQuery, StoredInstance, StoredRecovery};
 use axum::extract::Path;
 use serde_json::Value;

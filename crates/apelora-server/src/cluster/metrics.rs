@@ -5,8 +5,8 @@
 use std::sync::atomic::AtomicU64;
 
 use apelora_fencing::cluster_view::ListedStatus;
-use apelora_fencing::condition::MemberState;
 use apelora_fencing::{MemberName, ReasonCode};
+use apelora_status::condition::MemberState;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;

@@ -9,14 +9,15 @@ use std::time::Duration;
 
 use apelora_api::{HoldSummary, Leader, LeaderState, NetworkLease, OpenEnum, Unarmed};
 use apelora_fencing::cluster_view::ListedStatus;
-use apelora_fencing::dry_run;
 use apelora_fencing::ids::{HolderId, MemberName};
-use apelora_fencing::outage::OutageTracker;
 use apelora_fencing::proof_kind::ProofKind;
-use apelora_fencing::status::{MappedStatus, MemberStatus, PassStatus, StatusDocument, ValueSource};
-use apelora_fencing::time::format_duration;
-use apelora_fencing::upkeep::Upkeep;
-use apelora_fencing::worker_report::WorkerReport;
+use apelora_status::document::{
+    DRY_RUN_SETTING, MappedStatus, MemberStatus, PassStatus, StatusDocument, ValueSource,
+};
+use apelora_status::outage::OutageTracker;
+use apelora_status::time::format_duration;
+use apelora_status::upkeep::Upkeep;
+use apelora_status::worker_report::WorkerReport;
 use apelora_store::{
     EntryWithNode, FenceRecord, LeaseState, MemberDetails, MemberNode, RecordQuery, StatusRow, StoredTarget,
 };
@@ -398,7 +399,7 @@ impl ClusterSnapshot {
         };
         if report.dry_run {
             // A worker that lacks the setting has only the flag.
-            let setting = report.settings.iter().find(|setting| setting.name == dry_run::SETTING);
+            let setting = report.settings.iter().find(|setting| setting.name == DRY_RUN_SETTING);
             sentence.push_str(match setting.is_none_or(|setting| setting.source == ValueSource::Flag) {
                 true => " It runs with --dry-run and switches nothing off.",
                 false => " It is in a dry run and switches nothing off, until `apelora enable`.",

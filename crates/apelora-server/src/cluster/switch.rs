@@ -1,7 +1,7 @@
 //! Handlers that enable and disable protection for the whole cluster.
 
 use apelora_api::{ContraryWorker, SetSwitch, Switch};
-use apelora_fencing::worker_report::WorkerReport;
+use apelora_status::worker_report::WorkerReport;
 use tracing::warn;
 
 use super::confirmations::{authority, parse_body, parse_reason, write_error};

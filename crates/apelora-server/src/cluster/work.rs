@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use apelora_api::{LockIfSafe, TakenLock, WorkSafety};
 use apelora_fencing::MemberName;
-use apelora_fencing::condition::MemberState;
 use apelora_maintenance::entry_types::POWER_LOCK;
 use apelora_maintenance::{NewEntry, Operation, json};
+use apelora_status::condition::MemberState;
 use apelora_verdict::{PlannedWork, Quorums};
 use axum::extract::Path;
 use http::StatusCode;

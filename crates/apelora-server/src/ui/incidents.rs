@@ -1,8 +1,8 @@
 //! The handlers of the pages about incidents and availability.
 
 use apelora_api::{Incident, Incidents, Status};
-use apelora_fencing::outage::CLUSTER;
 use apelora_pages::{IncidentFilter, incident_url};
+use apelora_status::outage::CLUSTER;
 use axum::http::StatusCode;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use tokio::time::timeout;

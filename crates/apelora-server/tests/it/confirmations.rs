@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::status::PowerStatus;
 use apelora_fencing::stored_rows::BootSign;
 use apelora_fencing::write::{CheckFinding, ObservedMember, OnlineDetails, Write};
+use apelora_status::document::PowerStatus;
+use apelora_status::text::ReasonText as _;
 use serde_json::{Value, json};
 
 use crate::client;

@@ -5,22 +5,23 @@ use std::time::Duration;
 
 use apelora_fencing::bmc_map::{MapSha, Provider};
 use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
-use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::decide::Verdict;
 use apelora_fencing::decision_input::{LeaderLeaseFacts, MemberFacts, ViewFacts};
 use apelora_fencing::ids::{HolderId, Incarnation, RecordId};
-use apelora_fencing::outage::Sample;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::reason::ReasonCode;
-use apelora_fencing::status::{
+use apelora_fencing::write::{
+    Check, CheckFinding, Evidence, EvidenceDetail, EvidenceKind, FinalRecord, GuardValues, Intent, Means,
+    Observation, ObservedMember, OnlineDetails, RecordOutcome,
+};
+use apelora_fencing::{BootTime, Clock, Limits, MemberName, World, Write, decide};
+use apelora_status::condition::{Condition, MemberState};
+use apelora_status::document::{
     CheckStatus, GuardStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus,
     PassStatus, SettingStatus, StatusDocument,
 };
-use apelora_fencing::write::{
-    Check, CheckFinding, Evidence, EvidenceKind, FinalRecord, GuardValues, Intent, Means, Observation,
-    ObservedMember, OnlineDetails, RecordOutcome,
-};
-use apelora_fencing::{BootTime, Clock, Limits, MemberName, World, Write, decide};
+use apelora_status::outage::Sample;
+use apelora_status::text::Describe as _;
 use apelora_store::{LeaderConfig, LeaderHandle, Store};
 use serde_json::json;
 
@@ -90,17 +91,17 @@ impl FakeWorker {
                 Evidence {
                     offset: Duration::from_millis(120),
                     kind: EvidenceKind::Opened,
-                    detail: "redfish, TLS 1.3".to_owned(),
+                    detail: EvidenceDetail::Reported("redfish, TLS 1.3".to_owned()),
                 },
                 Evidence {
                     offset: Duration::from_millis(350),
                     kind: EvidenceKind::Power(PowerState::On),
-                    detail: "PowerState On".to_owned(),
+                    detail: EvidenceDetail::Reported("PowerState On".to_owned()),
                 },
                 Evidence {
                     offset: Duration::from_millis(900),
                     kind: EvidenceKind::Error(reason),
-                    detail: "no answer".to_owned(),
+                    detail: EvidenceDetail::Reported("no answer".to_owned()),
                 },
             ],
         }))
@@ -204,7 +205,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
     let decision = decide(&world, &Limits::PRODUCTION);
     let status = |verdict: &Verdict| {
         let guards: Vec<GuardStatus> = verdict.findings.iter().map(Into::into).collect();
-        let status = json!({"member": verdict.member, "action": verdict.action, "sentence": verdict.sentence(), "guards": guards, "instances": []});
+        let status = json!({"member": verdict.member, "action": verdict.action, "sentence": verdict.describe(), "guards": guards, "instances": []});
         serde_json::from_value(status).unwrap()
     };
     let mut verdicts: Vec<MemberStatus> = decision.verdicts.iter().map(status).collect();
@@ -238,7 +239,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
         lease_problems: Vec::new(),
         roster_problem: None,
         layout: Default::default(),
-        product: apelora_fencing::Product::Incus,
+        product: apelora_status::Product::Incus,
         capacity: None,
         worker: WORKER.to_owned(),
         dry_run: false,

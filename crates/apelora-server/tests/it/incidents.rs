@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use apelora_fencing::outage::{InstanceSample, LastAnswer, Liveness, MemberSample, RunState, Sample};
 use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::write::{ObservedMember, OnlineDetails};
+use apelora_status::outage::{InstanceSample, LastAnswer, Liveness, MemberSample, RunState, Sample};
 use serde_json::{Value, json};
 
 use crate::client;

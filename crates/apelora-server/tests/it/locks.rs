@@ -163,7 +163,7 @@ async fn a_locked_member_says_for_whom_and_until_when() {
         let mut status = report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")]);
         let condition = status.members[1].condition.as_mut().unwrap();
         (condition.state, condition.needs_person) =
-            (apelora_fencing::condition::MemberState::Locked, needs_person);
+            (apelora_status::condition::MemberState::Locked, needs_person);
         worker.publish(&status).await;
         has(&metrics().await, "boot_awaited", needs_person.into());
     }

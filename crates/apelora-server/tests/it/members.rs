@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use apelora_fencing::condition::MemberState;
-use apelora_fencing::status::{GuardStatus, MapCondition, StatusDocument};
-use apelora_fencing::worker_report::WorkerReport;
 use apelora_fencing::write::{ObservedMember, OnlineDetails};
 use apelora_fencing::{HolderId, Limits, ReasonCode, World, decide};
+use apelora_status::condition::MemberState;
+use apelora_status::document::{GuardStatus, MapCondition, StatusDocument};
+use apelora_status::text::{Describe as _, ReasonText as _};
+use apelora_status::worker_report::WorkerReport;
 use serde_json::{Value, json};
 
 use crate::client;
@@ -272,13 +273,13 @@ async fn what_was_judged_can_be_judged_again() {
     let world: World = serde_json::from_value(explained["world"].clone()).unwrap();
     let verdict = decide(&world, &Limits::PRODUCTION);
     let verdict = verdict.verdict(&"s2".into()).unwrap();
-    assert_eq!(explained["judged"]["sentence"], verdict.sentence());
+    assert_eq!(explained["judged"]["sentence"], verdict.describe());
     assert_eq!(explained["judged"]["action"], verdict.action.as_str());
     let guards = explained["guards"].as_array().unwrap();
     for (guard, finding) in guards.iter().zip(&verdict.findings) {
         assert_eq!(
             (&guard["guard"], &guard["sentence"]),
-            (&json!(finding.guard.as_str()), &json!(finding.to_string()))
+            (&json!(finding.guard.as_str()), &json!(finding.describe()))
         );
     }
 }
@@ -418,7 +419,7 @@ async fn names_of_every_kind_reach_their_member_or_none() {
 #[tokio::test]
 async fn settings_are_shown_with_their_source_and_without_secrets() {
     let mut set = |config: &mut apelora_server::ServerConfig| {
-        config.settings = vec![apelora_fencing::status::SettingStatus {
+        config.settings = vec![apelora_status::document::SettingStatus {
             name: "APELORA_LISTEN".to_owned(),
             value: "127.0.0.1:0".to_owned(),
             source: "flag".into(),

@@ -2,7 +2,7 @@
 
 use apelora_fencing::HolderId;
 use apelora_fencing::dry_run::OwnMode;
-use apelora_fencing::worker_report::{Host, WorkerReport};
+use apelora_status::worker_report::{Host, WorkerReport};
 use serde_json::{Value, json};
 
 use crate::fake_worker::{FakeWorker, WORKER};

@@ -1,9 +1,9 @@
 //! Tests the pages of the web UI: their content, and who may see them.
 
 use apelora_fencing::HolderId;
-use apelora_fencing::worker_report::WorkerReport;
 use apelora_fencing::write::{ObservedMember, OnlineDetails};
 use apelora_server::AuthStrategy;
+use apelora_status::worker_report::WorkerReport;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;

@@ -2,11 +2,11 @@
 
 use std::sync::{Arc, Mutex};
 
-use apelora_fencing::condition::MemberState;
-use apelora_fencing::status::PowerStatus;
 use apelora_fencing::stored_rows::{BootSign, DoubleRun};
 use apelora_fencing::write::{CheckFinding, ObservedMember, OnlineDetails, Write};
 use apelora_server::{SimulatedServer, Simulation};
+use apelora_status::condition::MemberState;
+use apelora_status::document::PowerStatus;
 use serde_json::json;
 
 use crate::client::{self, HttpResponse};

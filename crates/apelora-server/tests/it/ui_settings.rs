@@ -1,7 +1,7 @@
 //! Tests the forms of the Settings page: protection, and the targets of messages.
 
 use apelora_fencing::dry_run::OwnMode;
-use apelora_fencing::worker_report::WorkerReport;
+use apelora_status::worker_report::WorkerReport;
 use serde_json::json;
 
 use crate::fake_worker::{FakeWorker, report};

@@ -10,6 +10,8 @@ use apelora_fencing::write::{
 use apelora_fencing::{ReasonCode, Way};
 use apelora_maintenance::Authority;
 use apelora_maintenance::json::format_iso;
+use apelora_status::text::ReasonText as _;
+use apelora_status::text::{ProofText, with_bar_refusal};
 use serde_json::{Value, json};
 use time::PrimitiveDateTime;
 use uuid::Uuid;
@@ -132,7 +134,7 @@ pub(super) fn refusal_details(refusal: &AuditedRefusal) -> AuditDetails {
         .collect();
     let sentence = refusal.reasons.first().map_or("", |reason| reason.sentence());
     AuditDetails {
-        summary: refusal.with_bar(format!("{} is not switched off. {sentence}", refusal.member)),
+        summary: with_bar_refusal(format!("{} is not switched off. {sentence}", refusal.member), refusal),
         evidence: json!({
             "reasons": reasons,
             "bar_reason": refusal.bar.map(ReasonCode::as_str),
@@ -294,11 +296,14 @@ pub(super) fn source_json(source: &ProofSource) -> (Value, Option<String>) {
 pub(super) fn fenced_summary(member: &MemberName, kind: ProofKind) -> String {
     let rules = kind.rules();
     if rules.stops_everything {
-        format!("{member} is proven off: {}. Its instances may be restarted elsewhere.", rules.evidence)
+        format!(
+            "{member} is proven off: {}. Its instances may be restarted elsewhere.",
+            ProofText::of(kind).evidence
+        )
     } else {
         format!(
             "{member} is cut off: {}. The instances that this stops may be restarted elsewhere.",
-            rules.evidence
+            ProofText::of(kind).evidence
         )
     }
 }

@@ -7,6 +7,7 @@ use apelora_fencing::ids::RecordId;
 use apelora_fencing::proof::{PowerOffProof, PowerState, SendAnswer};
 use apelora_fencing::stored_rows::EvidenceTopic;
 use apelora_fencing::write::{Evidence, EvidenceKind, Intent};
+use apelora_status::text::Describe as _;
 use sea_query::{Expr, ExprTrait, Order, Query};
 
 use super::EvidenceRow;
@@ -67,7 +68,7 @@ impl NewEvidence {
             EvidenceKind::Sent(answer) => (EvidenceTopic::Send, answer_str(answer)),
             EvidenceKind::Lease => (EvidenceTopic::Lease, "reported".to_owned()),
         };
-        Self { offset: item.offset, kind, outcome, detail: truncate(&item.detail).to_owned() }
+        Self { offset: item.offset, kind, outcome, detail: truncate(&item.detail.describe()).to_owned() }
     }
 }
 
@@ -180,10 +181,12 @@ pub(super) async fn list(conn: &mut Conn, record: RecordId) -> Result<Vec<Eviden
 
 #[cfg(test)]
 mod tests {
+    use apelora_fencing::write::EvidenceDetail;
+
     use super::*;
 
     fn observation(kind: EvidenceKind) -> Evidence {
-        Evidence { offset: Duration::ZERO, kind, detail: String::new() }
+        Evidence { offset: Duration::ZERO, kind, detail: EvidenceDetail::Reported(String::new()) }
     }
 
     #[test]
@@ -198,7 +201,7 @@ mod tests {
         ];
         assert_eq!(count_readings(&evidence), (2, 2));
         let long = Evidence {
-            detail: "é".repeat(DETAIL_MAX_BYTES),
+            detail: EvidenceDetail::Reported("é".repeat(DETAIL_MAX_BYTES)),
             ..observation(EvidenceKind::Error(ReasonCode::UuidMismatch))
         };
         let item = NewEvidence::new(&long);

@@ -8,7 +8,8 @@ use apelora_fencing::ids::{Epoch, HolderId, Incarnation, MemberName, RecordId};
 use apelora_fencing::memory_store::RecordRow;
 use apelora_fencing::stored_rows::RecordStatus;
 use apelora_fencing::write::Intent;
-use apelora_fencing::{OpenEnum, ReasonCode, Way};
+use apelora_fencing::{ReasonCode, Way};
+use apelora_status::OpenEnum;
 use sea_query::{Cond, Expr, ExprTrait, Order, Query, SelectStatement, SimpleExpr};
 
 use super::transaction::{LeaderTx, LockLevel, insert_row, to_i64, update};

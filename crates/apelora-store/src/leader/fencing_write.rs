@@ -15,6 +15,7 @@ use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, Check, CheckFinding, Committed, Contradiction, FinalRecord,
     Intent, LockTakeover, NewProof, Observation, RecordOutcome, Withdrawal, Write,
 };
+use apelora_status::text::Describe as _;
 use serde_json::json;
 
 use super::audit_rows::{self, AuditDetails, LeaderIdentity};
@@ -118,7 +119,7 @@ async fn audit_takeover(mut steps: WriteSteps<'_, '_>, takeover: &LockTakeover) 
     steps.lock_members([&takeover.member]).await?;
     let committed = steps.apply(None).await?;
     let evidence = json!({ "lease": lease_json(&takeover.lease), "timestamp": takeover.timestamp });
-    let details = AuditDetails { summary: takeover.to_string(), evidence, ..AuditDetails::default() };
+    let details = AuditDetails { summary: takeover.describe(), evidence, ..AuditDetails::default() };
     steps.finish_with(committed, |_, _| details.clone()).await
 }
 

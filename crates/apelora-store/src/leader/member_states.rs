@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use apelora_fencing::condition::MemberState;
 use apelora_fencing::ids::MemberName;
-use apelora_fencing::status::StatusDocument;
+use apelora_status::condition::MemberState;
+use apelora_status::document::StatusDocument;
 use sea_query::{Expr, ExprTrait, Order, Query};
 
 use super::PastState;

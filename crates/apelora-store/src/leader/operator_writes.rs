@@ -9,6 +9,7 @@
 //! The first four start by locking the member's row, so they never overlap with the leader's transactions on
 //! that member.
 
+use apelora_status::text::ReasonText as _;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -298,7 +299,7 @@ impl RetryableWrite for StoreConfirmation<'_> {
             let task = FaultEntryTask::Assert {
                 reference,
                 incarnation: *incarnation,
-                kind: apelora_fencing::OpenEnum::Known(ProofKind::Person),
+                kind: apelora_status::OpenEnum::Known(ProofKind::Person),
             };
             let stamp = Stamp { change: row_id(stamp, "node"), ..stamp.clone() };
             entry = Some(PlannedFaultEntry::plan(&mut tx, name, &before, &task, stamp).await?);

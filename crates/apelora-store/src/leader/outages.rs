@@ -1,12 +1,13 @@
 //! Stores the outages that have not ended, and writes and reads the audit rows about outages.
 
 use apelora_fencing::ids::MemberName;
-use apelora_fencing::outage::{
-    self, CLUSTER_OUTAGE_BEGAN, CLUSTER_OUTAGE_ENDED, Cause, ClusterOutage, DOWNTIME_ENDED, Gap,
-    INCIDENT_ENDED, Outage, OutageEvent, OutageTracker, RETURN_SLACK_SECS, Sample, UnixTime, WATCH_RESUMED,
-};
-use apelora_fencing::time::format_downtime;
 use apelora_fencing::write::AuditAction;
+use apelora_status::outage;
+use apelora_status::outage::{
+    CLUSTER_OUTAGE_BEGAN, CLUSTER_OUTAGE_ENDED, Cause, ClusterOutage, DOWNTIME_ENDED, Gap, INCIDENT_ENDED,
+    Outage, OutageEvent, OutageTracker, RETURN_SLACK_SECS, Sample, UnixTime, WATCH_RESUMED,
+};
+use apelora_status::time::format_downtime;
 use futures_util::future::BoxFuture;
 use sea_query::{Expr, ExprTrait, Query};
 use serde::de::DeserializeOwned;

@@ -1,9 +1,9 @@
 //! Proofs that a member is off, table `apelora_proof`. Rows are never deleted.
 
-use apelora_fencing::OpenEnum;
 use apelora_fencing::ids::{Incarnation, MemberName, RecordId};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::stored_rows::VoidReason;
+use apelora_status::OpenEnum;
 use sea_query::{Expr, ExprTrait, Order, Query, SelectStatement};
 use serde_json::{Map, Value};
 use uuid::Uuid;

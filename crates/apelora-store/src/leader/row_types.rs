@@ -6,14 +6,15 @@ use std::fmt;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::Provider;
-use apelora_fencing::condition::MemberState;
 use apelora_fencing::ids::{Epoch, HolderId, Incarnation, MemberName, RecordId};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::recovery::RecoveryRow;
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::stored_rows::{EvidenceTopic, MemberRow, RecordStatus, VoidReason};
 use apelora_fencing::write::{AuditRow, CheckFinding, CommitError, Committed};
-use apelora_fencing::{OpenEnum, ReasonCode, Way};
+use apelora_fencing::{ReasonCode, Way};
+use apelora_status::OpenEnum;
+use apelora_status::condition::MemberState;
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 

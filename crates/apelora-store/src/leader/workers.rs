@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use apelora_fencing::ids::HolderId;
-use apelora_fencing::worker_report::{REPORT_LIFETIME, WorkerReport};
 use apelora_sharing::Role;
+use apelora_status::worker_report::{REPORT_LIFETIME, WorkerReport};
 use futures_util::future::BoxFuture;
 use sea_query::{Expr, ExprTrait, OnConflict, Order, Query};
 

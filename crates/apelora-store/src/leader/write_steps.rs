@@ -12,8 +12,9 @@ use apelora_fencing::write::{
     AuditAction, AuditRow, CommitError, Committed, Contradiction, FinalRecord, NewProof, ObservedMember,
     Write,
 };
-use apelora_fencing::{OpenEnum, ReasonCode, Way};
+use apelora_fencing::{ReasonCode, Way};
 use apelora_maintenance::{Authority, CONDUCTOR};
+use apelora_status::OpenEnum;
 use serde_json::{Value, json};
 
 use super::audit_rows::{self, AuditDetails, LeaderIdentity};

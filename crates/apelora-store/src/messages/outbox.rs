@@ -6,8 +6,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use apelora_fencing::outage::{CLUSTER, DELIVERED};
 use apelora_maintenance::Authority;
+use apelora_status::outage::{CLUSTER, DELIVERED};
 use futures_util::future::BoxFuture;
 use sea_query::{Cond, Expr, ExprTrait, Func, Order, Query, SelectStatement, SimpleExpr};
 use serde_json::json;

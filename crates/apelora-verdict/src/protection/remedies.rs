@@ -4,13 +4,14 @@ use std::iter::repeat;
 
 use apelora_api::{Finding, FindingCode as Code, FindingKind, Unarmed, ValveGap};
 use apelora_fencing::ReasonCode;
-use apelora_fencing::condition::persistent_reason_text;
-use apelora_fencing::forecast::Doubt;
-use apelora_fencing::foreign_text::shell_quote;
-use apelora_fencing::layout::Service;
 use apelora_fencing::reason::ReasonKind;
 use apelora_fencing::restart_plan::StayReason;
-use apelora_fencing::status::MapCondition;
+use apelora_status::condition::persistent_reason_text;
+use apelora_status::document::MapCondition;
+use apelora_status::forecast::Doubt;
+use apelora_status::foreign_text::shell_quote;
+use apelora_status::layout::Service;
+use apelora_status::text::{ReasonText as _, StayText as _};
 
 use super::{Cause, Causes};
 use crate::bmc_maps::ALIGN_COMMAND;

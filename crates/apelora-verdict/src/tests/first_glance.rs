@@ -1,7 +1,7 @@
 //! Tests the short title, the instances that are away, the suggested commands, and the capacity.
 
 use apelora_fencing::restart_plan::{Capacity, FreeMemory, Instance, MemberCapacity, Scheduler};
-use apelora_fencing::status::AwayInstances;
+use apelora_status::document::AwayInstances;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! The cluster's own settings: unmanaged NICs, and services on one member.
 
-use apelora_fencing::layout::{NicTie, Service};
+use apelora_status::layout::{NicTie, Service};
 
 use super::*;
 

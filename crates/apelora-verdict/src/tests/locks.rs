@@ -1,7 +1,7 @@
 //! The verdict on servers that are locked after a failure, or evacuated.
 
-use apelora_fencing::network_lease::NetworkLeaseStatus;
-use apelora_fencing::status::CheckStatus;
+use apelora_status::document::CheckStatus;
+use apelora_status::network_lease::NetworkLeaseStatus;
 
 use super::*;
 

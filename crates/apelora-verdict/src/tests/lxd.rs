@@ -1,6 +1,6 @@
 //! Tests the advice for a cluster of LXD.
 
-use apelora_fencing::status::AwayInstances;
+use apelora_status::document::AwayInstances;
 
 use super::*;
 

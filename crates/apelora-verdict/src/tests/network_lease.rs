@@ -1,7 +1,8 @@
 //! The verdict on clusters with the network lease.
 
 use apelora_api::Unarmed;
-use apelora_fencing::network_lease::NetworkLeaseStatus;
+use apelora_status::network_lease::NetworkLeaseStatus;
+use apelora_status::text::UnarmedText as _;
 
 use super::*;
 
@@ -412,7 +413,7 @@ fn headline_announces_no_power_off_through_an_unreachable_bmc() {
     let status = &mut cluster.fail("s2", MemberState::Silent, false).status;
     status.condition.as_mut().unwrap().will_be_switched_off = true;
     let reason = Some("bmc_unreachable".into());
-    status.check = Some(apelora_fencing::status::CheckStatus { age_ms: 0, reason, detail: String::new() });
+    status.check = Some(apelora_status::document::CheckStatus { age_ms: 0, reason, detail: String::new() });
     let headline = cluster.verdict().headline;
     assert!(headline.starts_with("s2 is silent, and will be cut off unless it comes back."), "{headline}");
 }

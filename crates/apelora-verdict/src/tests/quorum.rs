@@ -1,6 +1,6 @@
 //! Tests the findings about the quorum of replicated databases.
 
-use apelora_fencing::layout::Quorum;
+use apelora_status::layout::Quorum;
 
 use super::*;
 

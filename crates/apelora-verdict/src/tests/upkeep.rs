@@ -1,6 +1,6 @@
 //! The findings about backups and certificates. The time is 0.
 
-use apelora_fencing::upkeep::{Certificate, Purpose, Upkeep};
+use apelora_status::upkeep::{Certificate, Purpose, Upkeep};
 
 use super::*;
 

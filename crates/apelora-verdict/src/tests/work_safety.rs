@@ -1,7 +1,7 @@
 //! The safety check for planned maintenance.
 
 use apelora_api::{Leader, Member, NetworkLease, WorkSafety};
-use apelora_fencing::layout::Quorum;
+use apelora_status::layout::Quorum;
 use serde_json::json;
 
 use super::Cluster;

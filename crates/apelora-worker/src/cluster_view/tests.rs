@@ -1,4 +1,5 @@
 use apelora_incus::{ServerInfo, View};
+use apelora_status::text::Describe as _;
 
 use super::*;
 
@@ -71,7 +72,7 @@ fn lists_that_contradict_themselves_are_no_view() {
         [("", "is empty"), (long.as_str(), "longer than 255"), ("s2\0", "control"), ("s\u{1b}[2J", "control")]
     {
         let list = vec![member("s1", "Online", &[], ""), member(name, "Online", &[], "")];
-        let refused = from_incus(now, &answer("s1", list)).unwrap_err().to_string();
+        let refused = from_incus(now, &answer("s1", list)).unwrap_err().describe();
         assert!(refused.contains(problem) && !refused.contains('\u{1b}') && refused.len() < 200, "{refused}");
     }
     let longest = "ä".repeat(255);

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
-use apelora_fencing::evacuation::{Evacuee, EvacueeSettings, Mobility, Survey, scheduler_for_evacuation};
 use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::restart_plan::{self, Capacity, GroupRule, MemberCapacity, PlacementGroup, Scheduler};
 use apelora_incus::{Client, Device, Instance, InstanceConfig, Member, ServerInfo, View};
+use apelora_verdict::evacuation::{Evacuee, EvacueeSettings, Mobility, Survey, scheduler_for_evacuation};
 use tokio::time::Instant;
 
 use super::{EvacuationError, INSTANCES_TIMEOUT};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use apelora_fencing::bmc_map::MapEntry;
 use apelora_fencing::proof::{Reading, Reported, SendPermit, SendReport};
-use apelora_fencing::status::Health;
+use apelora_fencing::restart_plan::Health;
 use apelora_fencing::{Clock, Ticket};
 use apelora_leader::event::{BmcError, Target};
 use futures_util::FutureExt as _;

@@ -7,12 +7,12 @@ mod valve_gap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use apelora_fencing::layout::Service;
 use apelora_fencing::network_lease::ValveGap;
 use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::restart_plan::{Evacuate, GroupRule, Instance, PlacementGroup};
 use apelora_incus::{InstanceConfig, InstanceList, Pool};
 use apelora_leader::recovery::{InstanceState, ListedInstance, Listing};
+use apelora_status::layout::Service;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 

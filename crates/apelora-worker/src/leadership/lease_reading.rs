@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use apelora_fencing::BootTime;
-use apelora_fencing::worker_report::REPORT_LIFETIME;
 use apelora_lease::{Phase, Roster};
+use apelora_status::worker_report::REPORT_LIFETIME;
 use tracing::warn;
 
 use super::context::WorkerContext;

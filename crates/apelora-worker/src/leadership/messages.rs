@@ -1,7 +1,7 @@
 //! Messages that the leader's background tasks send to the leader loop.
 
 use apelora_fencing::proof::{SendPermit, SendReport};
-use apelora_fencing::status::Health;
+use apelora_fencing::restart_plan::Health;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Write};
 use apelora_fencing::{BootTime, Ticket};
 use apelora_leader::event::{BmcError, ReadDone};

@@ -4,19 +4,21 @@ use std::collections::BTreeMap;
 
 use apelora_fencing::bmc_map::{MapState, Provider};
 use apelora_fencing::cluster_view::{ClusterView, ListedStatus};
-use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::decision_input::HardwareMatch;
 use apelora_fencing::proof::{PowerState, Reported, SendReport};
-use apelora_leader::event::{BmcError, Target};
-
-use apelora_fencing::status::{Health, StatusDocument};
+use apelora_fencing::restart_plan::Health;
 use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, CommitError, Committed, Means, RecordOutcome, Write,
 };
-use apelora_fencing::{BootTime, Incarnation, MemberName, OpenEnum, ReasonCode, Way};
+use apelora_fencing::{BootTime, Incarnation, MemberName, ReasonCode, Way};
+use apelora_leader::event::{BmcError, Target};
 use apelora_leader::status_builder::{JudgedReading, StatusBuilder};
 use apelora_leader::{Recovery, Supervisor};
+use apelora_status::OpenEnum;
+use apelora_status::condition::{Condition, MemberState};
+use apelora_status::document::StatusDocument;
+use apelora_status::text::{Describe as _, ReasonText as _, with_bar_refusal};
 
 use super::context::WorkerContext;
 use super::pass::PassReading;
@@ -115,7 +117,7 @@ impl Reporter {
             Ok(view) => self.report_members(context, view),
             Err(problem) => {
                 if self.cluster_readable.replace(false) != Some(false) {
-                    context.notices.send(Notice::ClusterUnreadable { problem: problem.to_string() });
+                    context.notices.send(Notice::ClusterUnreadable { problem: problem.describe() });
                 }
             }
         }
@@ -391,10 +393,14 @@ pub(super) fn report_health(
 fn report_refusal(context: &WorkerContext, supervisor: &Supervisor, refusal: &AuditedRefusal) {
     let verdict = supervisor.decision().and_then(|d| d.verdict(&refusal.member));
     let sentence = match (verdict, refusal.reasons.first()) {
-        (Some(verdict), _) => verdict.sentence(),
+        (Some(verdict), _) => verdict.describe(),
         (None, Some(reason)) => reason.sentence().to_owned(),
         (None, None) => return,
     };
     let (member, reasons) = (refusal.member.clone(), refusal.reasons.iter().copied().collect());
-    context.notices.send(Notice::PowerOffRefused { member, reasons, sentence: refusal.with_bar(sentence) });
+    context.notices.send(Notice::PowerOffRefused {
+        member,
+        reasons,
+        sentence: with_bar_refusal(sentence, refusal),
+    });
 }

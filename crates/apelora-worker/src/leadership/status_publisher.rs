@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::BootTime;
-use apelora_fencing::outage::Sample;
-use apelora_fencing::status::StatusDocument;
 use apelora_fencing::write::CommitError;
+use apelora_status::document::StatusDocument;
+use apelora_status::outage::Sample;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{error, warn};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use apelora_fencing::MemberName;
-use apelora_fencing::move_back::{ReturnMethod, ReturningInstance, is_working};
 use apelora_incus::{IncusError, Instance, OperationId, OperationOutcome, Problem};
+use apelora_verdict::move_back::{ReturnMethod, ReturningInstance, is_working};
 use tokio::time::{Instant, sleep};
 
 use super::reading::is_running;

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use apelora_fencing::Product;
-use apelora_fencing::move_back::{
-    self, CurrentInstance, MoveBackCluster, MoveBackHistory, MoveBackPlan, MoveSettings, is_working,
-};
 use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::restart_plan::PlacementGroup;
 use apelora_incus::{IncusError, Instance, InstanceConfig, Project};
+use apelora_status::Product;
+use apelora_verdict::move_back;
+use apelora_verdict::move_back::{
+    CurrentInstance, MoveBackCluster, MoveBackHistory, MoveBackPlan, MoveSettings, is_working,
+};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use apelora_fencing::move_back::{MoveBackHistory, PastRestart};
 use apelora_fencing::recovery::{InstanceId, RestartStep};
 use apelora_http::{ClientIdentity, Dial, Dialed, Dialing, Endpoint, Trust};
 use apelora_lab::https::TlsIdentity;
@@ -10,6 +9,7 @@ use apelora_lab::incus::{
     Cluster, ClusterPlan, EventKind, InstanceFault, InstanceName, InstancePlan, PlacementGroupPlan,
     PlacementRule, PoolPlan, ReportedUptime, RequestFault,
 };
+use apelora_verdict::move_back::{MoveBackHistory, PastRestart};
 use tokio::time::sleep;
 
 use super::ReturnOutcome::{Failed, NeedsPerson, Returned, Skipped};

@@ -3,10 +3,11 @@
 use std::fmt;
 
 use apelora_fencing::proof::SendAnswer;
-use apelora_fencing::status::Health;
+use apelora_fencing::restart_plan::Health;
 use apelora_fencing::write::RecordOutcome;
 use apelora_fencing::{ReasonCode, RecordId};
 use apelora_leader::event::StepDownCause;
+use apelora_status::text::{Describe as _, ProofText, ReasonText as _};
 use apelora_text::pluralize;
 
 use super::{Notice, StepDownReason};
@@ -109,10 +110,11 @@ impl fmt::Display for Notice {
             Self::Fenced { member, kind: Some(kind) } if !kind.rules().stops_everything => write!(
                 f,
                 "{member} is cut off by {}: the instances that this stops may start elsewhere.",
-                kind.rules().source
+                ProofText::of(*kind).source
             ),
             Self::Fenced { member, kind } => {
-                let source = kind.map(|kind| format!(" by {}", kind.rules().source)).unwrap_or_default();
+                let source =
+                    kind.map(|kind| format!(" by {}", ProofText::of(kind).source)).unwrap_or_default();
                 write!(f, "{member} is proven off{source}: its instances may start elsewhere.")
             }
             Self::PowerOffEnded { member, outcome: RecordOutcome::Success, reason } => {
@@ -224,7 +226,7 @@ impl fmt::Display for Notice {
             Self::RecoveryBlocked { member, instances, reason } => {
                 write!(f, "The restart of {} of {member} waits: {reason}.", pluralize(*instances, "instance"))
             }
-            Self::LockTakeover(takeover) => takeover.fmt(f),
+            Self::LockTakeover(takeover) => f.write_str(&takeover.describe()),
             Self::NotRestarted { project, instance, member, sentence } => {
                 write!(f, "Instance {instance} (project {project}) of {member} is not restarted: {sentence}")
             }

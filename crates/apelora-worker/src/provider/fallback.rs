@@ -8,6 +8,7 @@ use apelora_fencing::bmc_map::MapEntry;
 use apelora_fencing::identity::{ByteOrder, MappedIdentity, RawIdentity};
 use apelora_fencing::proof::Reported;
 use apelora_leader::event::{BmcError, SessionMode, Target};
+use apelora_status::text::Describe as _;
 use tokio::time::{Instant, timeout_at};
 
 use super::error::{permanent_error, transient_error};
@@ -135,7 +136,7 @@ impl Fallback {
     pub(super) fn translate(&self, first: &MappedIdentity, reported: Reported) -> Result<Reported, BmcError> {
         let second = describe(&self.entry);
         if let Err(err) = self.entry.identity.check(&reported.identity) {
-            return Err(permanent_error(err.reason(), format!("{second}: {err}")));
+            return Err(permanent_error(err.reason(), format!("{second}: {}", err.describe())));
         }
         let identity = match first {
             MappedIdentity::Exact(uuid) => RawIdentity::Text(uuid.to_string()),

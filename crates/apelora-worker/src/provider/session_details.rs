@@ -1,7 +1,7 @@
 //! Diagnostic details about an open BMC session.
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::status::Health;
+use apelora_fencing::restart_plan::Health;
 use apelora_http::CertificateSummary;
 
 /// The details of a BMC session that `apelora bmc check` shows.

@@ -7,8 +7,9 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use apelora_fencing::storage_lease::{LeaseHost, LeaseWatch, ProofProgress, RecordedLease};
+use apelora_fencing::storage_lease::{LeaseHost, LeaseWatch, RecordedLease};
 use apelora_fencing::{BootTime, MemberName};
+use apelora_status::storage_lease::{ProofProgress, report_rows};
 
 use super::*;
 
@@ -164,7 +165,7 @@ async fn a_killed_host_proves_with_an_attested_watchdog_and_no_more_once_it_retu
     println!("proven {took} s after the kill: {evidence:?}");
 
     let verdict = |watchdog| {
-        let rows = observer.watch.report_rows(&config(watchdog), Some(&observer.stored), &BTreeMap::new());
+        let rows = report_rows(&observer.watch, &config(watchdog), Some(&observer.stored), &BTreeMap::new());
         let row = rows.into_iter().find(|r| r.host_id == Some(2)).unwrap();
         (row.proves, row.reasons.iter().map(|r| r.code.as_str()).collect::<Vec<_>>())
     };

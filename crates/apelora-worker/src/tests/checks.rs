@@ -11,6 +11,7 @@ use apelora_fencing::{MemberName, ReasonCode};
 use apelora_lab::redfish::{CertificatePlan, Personality, RedfishBmc, TlsIdentity, Validity};
 use apelora_lab::{ipmi, redfish};
 use apelora_leader::event::SessionMode;
+use apelora_status::text::ReasonText as _;
 use secrecy::SecretString;
 use serde_json::{Value, json};
 use time::OffsetDateTime;

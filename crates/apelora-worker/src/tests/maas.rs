@@ -8,6 +8,7 @@ use apelora_fencing::write::{EvidenceKind, RecordOutcome};
 use apelora_lab::https::{CertificatePlan, Handler, HttpReply, ReceivedRequest};
 use apelora_lab::maas::{Maas, MaasFault};
 use apelora_leader::event::SessionMode;
+use apelora_status::text::Describe as _;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio::time::Instant;
@@ -45,7 +46,7 @@ async fn a_server_is_switched_off_and_read_back() {
         [EvidenceKind::Opened, EvidenceKind::Power(PowerState::On), EvidenceKind::Sent(SendAnswer::Accepted)]
     );
     assert_eq!(evidence_kinds.last(), Some(&EvidenceKind::Power(PowerState::Off)));
-    let detail = &ended.record.evidence.last().unwrap().detail;
+    let detail = &ended.record.evidence.last().unwrap().detail.describe();
     assert!(detail.starts_with("MAAS 3.5.4, power state off, certificate sha256 "), "{detail}");
     // MAAS shows who switched the machine off, and why.
     assert_eq!(lab.maas().comments().len(), 1);

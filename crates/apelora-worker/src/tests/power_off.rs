@@ -6,6 +6,7 @@ use apelora_fencing::ReasonCode;
 use apelora_fencing::proof::{PowerState, SendAnswer};
 use apelora_fencing::write::{EvidenceKind, RecordOutcome};
 use apelora_lab::{ipmi, redfish};
+use apelora_status::text::Describe as _;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -35,7 +36,7 @@ async fn a_server_is_switched_off_and_read_back_over_redfish() {
         [EvidenceKind::Opened, EvidenceKind::Power(PowerState::On), EvidenceKind::Sent(SendAnswer::Accepted)]
     );
     assert_eq!(evidence_kinds.last(), Some(&EvidenceKind::Power(PowerState::Off)));
-    let detail = &ended.record.evidence.last().unwrap().detail;
+    let detail = &ended.record.evidence.last().unwrap().detail.describe();
     let expected = "PowerState Off, the chassis /redfish/v1/Chassis/1 reads Off, certificate sha256 ";
     assert!(detail.contains(expected), "{detail}");
     // One session for the whole power-off.
@@ -55,7 +56,7 @@ async fn a_server_is_switched_off_and_read_back_over_ipmi() {
         assert_eq!(outcome_of(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
         assert_eq!((bmc.bmc.power_offs(), bmc.bmc.power(Instant::now())), (1, ipmi::IpmiPower::Off));
         assert_eq!(bmc.bmc.sessions(), 0, "the session was not closed");
-        assert!(ended.record.evidence.last().unwrap().detail.starts_with(spoken));
+        assert!(ended.record.evidence.last().unwrap().detail.describe().starts_with(spoken));
     }
 }
 
@@ -160,7 +161,7 @@ async fn a_missing_secret_is_known_before_the_bmc_is_asked() {
                 (RecordOutcome::Refused, ReasonCode::SecretMissing, false),
                 "{secrets:?}"
             );
-            let detail = &ended.record.evidence[0].detail;
+            let detail = &ended.record.evidence[0].detail.describe();
             assert!(detail.contains(said_of_it) && !detail.contains("feed"), "{detail}");
         }
     }
@@ -187,7 +188,7 @@ async fn a_bmc_that_is_not_there_says_nothing_about_its_server() {
             "{entry}"
         );
         assert_eq!(ended.pause.unwrap().reason, ReasonCode::BmcUnreachable);
-        assert!(ended.record.evidence[0].detail.contains(remedy), "{:?}", ended.record.evidence);
+        assert!(ended.record.evidence[0].detail.describe().contains(remedy), "{:?}", ended.record.evidence);
     }
 }
 

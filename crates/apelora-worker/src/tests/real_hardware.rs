@@ -10,6 +10,7 @@ use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::BmcMap;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::write::RecordOutcome;
+use apelora_status::text::Describe as _;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
@@ -107,7 +108,12 @@ impl Hardware {
         let poll_interval = self.poll_interval;
         let ended = fence_in_real_time(&self.providers(), &map, poll_interval).await;
         for evidence in &ended.record.evidence {
-            println!("{:>8} ms  {:?}  {}", evidence.offset.as_millis(), evidence.kind, evidence.detail);
+            println!(
+                "{:>8} ms  {:?}  {}",
+                evidence.offset.as_millis(),
+                evidence.kind,
+                evidence.detail.describe()
+            );
         }
         let last = &ended.record;
         assert_eq!(last.outcome, RecordOutcome::Success);

@@ -1,12 +1,13 @@
 //! Tests that the regular BMC checks detect faults before a server fails, and that the same faults block a
 //! power-off.
 
-use apelora_fencing::condition::MemberState;
+use apelora_fencing::ReasonCode;
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::write::RecordOutcome;
-use apelora_fencing::{OpenEnum, ReasonCode};
 use apelora_lab::https::CertificateAuthority;
 use apelora_lab::site::{BmcFault, BmcKind, MemberPlan};
+use apelora_status::OpenEnum;
+use apelora_status::condition::MemberState;
 use apelora_store::OperatorWriteError;
 use apelora_worker::Notice;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -164,7 +165,7 @@ async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clea
     assert_eq!(warnings(&log.text(), "s3").len(), 1, "{}", log.text());
     assert_eq!(harness.audit_outcomes("s3", CHECKED).await, [("failed".into(), "distrusted".into())]);
     assert_eq!(harness.audit_outcomes("s3", "cluster.bmc.distrusted").await.len(), 1);
-    let reason = |status: &apelora_fencing::status::StatusDocument| {
+    let reason = |status: &apelora_status::document::StatusDocument| {
         let s3 = status.members.iter().find(|member| member.member.as_str() == "s3").unwrap();
         s3.check.as_ref().and_then(|check| check.reason.clone())
     };
@@ -207,7 +208,7 @@ async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clea
     };
     tokio::time::timeout(std::time::Duration::from_secs(300), written).await.expect("a good reading");
     assert!(harness.trust("s3").await.unwrap());
-    let is_healthy = |status: &apelora_fencing::status::StatusDocument| {
+    let is_healthy = |status: &apelora_status::document::StatusDocument| {
         let s3 = status.members.iter().find(|member| member.member.as_str() == "s3");
         s3.and_then(|s3| s3.condition.as_ref()).is_some_and(|s3| s3.state == MemberState::Healthy)
     };

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use apelora_fencing::MemberName;
-use apelora_fencing::evacuation::Fate;
 use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::restart_plan::Scheduler;
 use apelora_lab::incus::{InstancePlan, PlacementRule};
 use apelora_lab::site::{Site, SitePlan};
+use apelora_verdict::evacuation::Fate;
 use apelora_worker::IncusConfig;
 use apelora_worker::evacuation::{
     Evacuation, EvacuationError, EvacuationOutcome, check_all_ready, check_before_lock, close_targets,

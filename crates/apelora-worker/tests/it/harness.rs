@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
 use apelora_fencing::proof_kind::ProofKind;
-use apelora_fencing::status::StatusDocument;
 use apelora_fencing::{BootTime, Clock};
 use apelora_lab::site::{Site, SitePlan};
 use apelora_maintenance::{Authority, Scope, Stamp};
+use apelora_status::document::StatusDocument;
 use apelora_store::{AuditQuery, DatabaseUrl, OffConfirmation, OperatorWriteError, Store, StoreConfig};
 use apelora_worker::secret::EnvironmentSecrets;
 use apelora_worker::{Dependencies, IncusConfig, Notice, WorkerConfig, bind};

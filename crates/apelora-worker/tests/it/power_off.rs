@@ -1,7 +1,7 @@
 //! End-to-end test of a power-off, with an SQLite database and a simulated cluster and BMCs reached over
 //! sockets.
 
-use apelora_fencing::status::StatusDocument;
+use apelora_status::document::StatusDocument;
 use apelora_store::{AuditQuery, RecordQuery};
 use apelora_worker::Notice;
 use tracing_subscriber::util::SubscriberInitExt as _;

@@ -1,9 +1,9 @@
 //! Implements `apelora availability`.
 
 use apelora_client::api::{Availability, Downtimes};
-use apelora_fencing::recovery::InstanceId;
-use apelora_fencing::time::format_downtime;
 use apelora_incidents::availability_sentences;
+use apelora_status::text::instance_label;
+use apelora_status::time::format_downtime;
 
 use super::api_client;
 use super::audit::escape_for_terminal;
@@ -57,7 +57,7 @@ fn table(kind: &str, all: &[Downtimes], days: u16, max_width: Option<usize>) -> 
     let time = |secs| (secs > 0).then(|| format_downtime(secs));
     Table::new(&rows)
         .column(kind, Fit::Full, |(one, _)| {
-            InstanceId::label(one.project.as_deref().unwrap_or("default"), &one.name)
+            instance_label(one.project.as_deref().unwrap_or("default"), &one.name)
         })
         .optional("Unplanned", Fit::Full, |(_, downtime)| time(downtime.unplanned_secs))
         .optional("Planned", Fit::Full, |(_, downtime)| time(downtime.planned_secs))

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use apelora_fencing::bmc_map::{BmcMap, MapState};
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::status::Health;
+use apelora_fencing::restart_plan::Health;
 use apelora_fencing::{Limits, MemberName, ReasonCode};
 use apelora_sharing::Role;
 use apelora_worker::bmc_check::{CheckRow, ReportedHardware, check_all, targets};

@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead};
 
-use apelora_fencing::replay::{ReplayError, replay};
+use apelora_status::replay::{ReplayError, replay};
 
 use super::{api_client, member};
 use crate::cli::{FenceCommand, FenceWorldArgs};

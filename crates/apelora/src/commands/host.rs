@@ -6,10 +6,10 @@ use std::process::Command;
 use std::slice;
 use std::time::{Duration, Instant};
 
-use apelora_fencing::Product;
 use apelora_fencing::bmc_map::BmcMap;
-use apelora_fencing::foreign_text::shell_quote;
 use apelora_sharing::{HostReport, Role, Wish};
+use apelora_status::Product;
+use apelora_status::foreign_text::shell_quote;
 use serde::Serialize;
 use serde_json::json;
 

@@ -2,10 +2,10 @@
 
 use apelora_client::api::{Incident, IncidentDetail, Incidents};
 use apelora_client::{Client, ClientError};
-use apelora_fencing::outage::CLUSTER;
-use apelora_fencing::recovery::InstanceId;
-use apelora_fencing::time::format_downtime;
 use apelora_incidents::{downtime_text, format_offset, limit_word, markdown, parse_id};
+use apelora_status::outage::CLUSTER;
+use apelora_status::text::instance_label;
+use apelora_status::time::format_downtime;
 
 use super::api_client::{self, block_on};
 use crate::cli::{ClientArgs, IncidentCommand, IncidentFormat, OutputArgs};
@@ -116,7 +116,7 @@ fn render(detail: &IncidentDetail, max_width: Option<usize>) -> String {
     ];
     if !instances.is_empty() {
         let table = Table::new(instances)
-            .column("Instance", Fit::Full, |instance| InstanceId::label(&instance.project, &instance.name))
+            .column("Instance", Fit::Full, |instance| instance_label(&instance.project, &instance.name))
             .optional(&format!("Down {}", limit_word(incident)), Fit::Full, downtime_text)
             .optional("Went to", Fit::Full, |instance| instance.moved_to.as_ref())
             .column("Outcome", Fit::Wrap, |instance| &instance.sentence);

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use apelora_fencing::storage_lease::{LeaseReportRow, LeaseWatch, RecordedLease};
+use apelora_fencing::storage_lease::{LeaseWatch, RecordedLease};
 use apelora_fencing::{Limits, MemberName};
+use apelora_status::storage_lease;
+use apelora_status::storage_lease::{LeaseReportRow, report_rows};
 use apelora_store::{LeaderConfig, Store, StoreConfig};
 use apelora_worker::storage_leases::{LeaseReadings, LeaseSource};
 use tokio::time::Instant;
@@ -44,11 +46,13 @@ fn check(args: CommonArgs<StorageLeaseCheckOptions>, environment: EnvVars) -> Re
     let recorded = config.database.map(|database| runtime.block_on(stored_leases(database))).transpose()?;
     let mut watch = LeaseWatch::default();
     watch.observe(current.readings);
-    let rows = watch.report_rows(&hosts, recorded.as_ref(), &problems);
+    let rows = report_rows(&watch, &hosts, recorded.as_ref(), &problems);
     print(format, &render(&rows), &rows)?;
     // The rows say all else, and only the worker knows which members run.
     if config.storage_leases.sanlock_takeover && problems.is_empty() {
-        watch.problems(&hosts, &[], true).iter().for_each(|problem| print_message(&printable(problem)));
+        storage_lease::problems(&watch, &hosts, &[], true)
+            .iter()
+            .for_each(|problem| print_message(&printable(problem)));
     }
     if problems.is_empty() { Ok(()) } else { Err(CommandError::AlreadyReported) }
 }

@@ -1,6 +1,7 @@
 //! `apelora lease hosts`: prints the certain part of the file for `sanlock_hosts`.
 
-use apelora_fencing::storage_lease::{HostsProposal, LeaseConfig};
+use apelora_fencing::storage_lease::LeaseConfig;
+use apelora_status::storage_lease::HostsProposal;
 use apelora_worker::bmc_check::ReportedHardware;
 use serde_json::{Value, json};
 

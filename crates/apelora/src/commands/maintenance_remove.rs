@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use apelora_client::api::{EntryFilter, MaintenanceEntry, Member, NodeEntry};
 use apelora_client::{Client, ClientError};
-use apelora_fencing::foreign_text::shell_quote;
 use apelora_maintenance::entry_types::{OPERATOR_HOLD, POWER_LOCK};
+use apelora_status::foreign_text::shell_quote;
 use serde_json::{Value, json};
 use uuid::Uuid;
 

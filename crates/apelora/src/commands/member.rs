@@ -7,8 +7,9 @@ use apelora_client::api::{
     MemberVerdict, ServerStatus, Status, StoredProof,
 };
 use apelora_client::{Client, ClientError};
-use apelora_fencing::time::format_duration;
 use apelora_fencing::{ReasonCode, Way};
+use apelora_status::text::ReasonText as _;
+use apelora_status::time::format_duration;
 use serde_json::Value;
 
 use super::{
@@ -456,7 +457,7 @@ mod tests {
 
     #[test]
     fn the_health_of_a_server_in_an_unknown_state_is_past() {
-        use apelora_fencing::condition::MemberState::{Silent, Unknown};
+        use apelora_status::condition::MemberState::{Silent, Unknown};
         assert_eq!(status::health_text(Unknown, Some("ok")).unwrap(), "was ok");
         assert_eq!(status::health_text(Silent, Some("ok")).unwrap(), "ok");
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use apelora_client::api::{Condition, Level, Member, Members, Status};
-use apelora_fencing::condition::MemberState;
+use apelora_status::condition::MemberState;
 
 use super::{member_work, network_lease, status};
 use crate::printable::printable;

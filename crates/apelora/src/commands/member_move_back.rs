@@ -7,11 +7,11 @@ use std::time::Duration;
 use apelora_client::api::{MemberDetail, StoredProof};
 use apelora_client::{Client, ClientError};
 use apelora_fencing::MemberName;
-use apelora_fencing::move_back::{
-    MoveBackHistory, MoveBackPlan, MoveBackRefusal, PastRestart, ReturnMethod, ReturningInstance,
-};
 use apelora_fencing::recovery::InstanceId;
 use apelora_maintenance::entry_types::FAULT;
+use apelora_verdict::move_back::{
+    MoveBackHistory, MoveBackPlan, MoveBackRefusal, PastRestart, ReturnMethod, ReturningInstance,
+};
 use apelora_worker::move_back::{MoveBack, MoveBackError, ReturnOutcome};
 use serde::Serialize;
 use serde_json::json;

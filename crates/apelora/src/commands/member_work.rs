@@ -12,8 +12,8 @@ use std::time::Duration;
 use apelora_client::api::{Member, PowerLock};
 use apelora_client::{Client, ClientError};
 use apelora_fencing::MemberName;
-use apelora_fencing::foreign_text::{quotable, shell_quote};
 use apelora_maintenance::entry_types::POWER_LOCK;
+use apelora_status::foreign_text::{quotable, shell_quote};
 use apelora_worker::IncusConfig;
 use apelora_worker::evacuation::{EvacuationError, settle};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use apelora_fencing::upkeep::Purpose;
 use apelora_server::{ClockAndIds, Server, ServerConfig};
+use apelora_status::upkeep::Purpose;
 use apelora_store::{BackfillProgress, Store, StoreConfig, StoreError};
 
 use super::db::{BACKFILL_BATCH, ProgressThrottle};

@@ -1,7 +1,7 @@
 //! `apelora settings show`: prints the effective settings.
 
 use apelora_client::api::{Setting, Settings};
-use apelora_fencing::dry_run::SWITCH_SOURCE;
+use apelora_status::document::SWITCH_SOURCE;
 
 use super::api_client;
 use crate::cli::SettingsCommand;

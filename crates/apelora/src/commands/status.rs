@@ -7,7 +7,7 @@ use apelora_client::Client;
 use apelora_client::api::{
     Finding, HoldSummary, Instances, Level, NetworkLease, OpenEnum, ServerStatus, Status,
 };
-use apelora_fencing::condition::MemberState;
+use apelora_status::condition::MemberState;
 
 use super::api_client;
 use crate::cli::{ClientArgs, InstanceCommand, StatusArgs};
@@ -53,7 +53,7 @@ fn no_verdict(failure: &CommandError) -> Status {
         instances: 0,
         down: Vec::new(),
         holds: None,
-        product: apelora_fencing::Product::default(),
+        product: apelora_status::Product::default(),
     }
 }
 

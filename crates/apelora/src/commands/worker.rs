@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use apelora_fencing::bmc_map::{MapState, SecretName};
 use apelora_fencing::storage_lease::LeaseConfig;
-use apelora_fencing::upkeep::Purpose;
+use apelora_status::upkeep::Purpose;
 use apelora_store::{Engine, Store, StoreConfig};
 use apelora_worker::bmc_map::MapFile;
 use apelora_worker::network_lease::UdpAgents;

@@ -8,8 +8,8 @@ mod stored;
 use std::time::Duration;
 
 use apelora_fencing::Clock as _;
-use apelora_fencing::foreign_text::quotable;
 use apelora_notify::{Content, Diagnosis, Failure, Listener, Message, OutageMemory};
+use apelora_status::foreign_text::quotable;
 use apelora_store::{DatabaseUrl, Store, StoreError, StoredTarget};
 use secrecy::ExposeSecret as _;
 use serde::{Deserialize, Serialize};

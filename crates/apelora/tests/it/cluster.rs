@@ -2,6 +2,7 @@
 
 use apelora_lab::incus::InstancePlan;
 use apelora_lab::site::{Site, SitePlan};
+use apelora_status::text::ReasonText as _;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 

@@ -5,6 +5,7 @@ use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::process::Stdio;
 
+use apelora_status::text::ReasonText as _;
 use serde_json::Value;
 
 use crate::command::{CommandOutput, apelora, folder, run};

@@ -10,10 +10,6 @@ use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
 use apelora_fencing::decide::Verdict;
 use apelora_fencing::decision_input::{LeaderLeaseFacts, MemberFacts, ViewFacts};
 use apelora_fencing::ids::{HolderId, Incarnation, RecordId};
-use apelora_fencing::status::{
-    CheckStatus, GuardStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus,
-    PassStatus, PowerStatus, StatusDocument,
-};
 use apelora_fencing::stored_rows::BootSign;
 use apelora_fencing::write::{
     Check, CheckFinding, GuardValues, Intent, Means, Observation, ObservedMember, OnlineDetails,
@@ -21,6 +17,11 @@ use apelora_fencing::write::{
 use apelora_fencing::{BootTime, Clock, Limits, MemberName, World, Write, decide};
 use apelora_leader::situation::{Absence, Situation};
 use apelora_leader::supervisor::Retries;
+use apelora_status::document::{
+    CheckStatus, GuardStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus,
+    PassStatus, PowerStatus, StatusDocument,
+};
+use apelora_status::text::{Describe as _, ReasonText as _};
 use apelora_store::{DatabaseUrl, LeaderConfig, LeaderHandle, Store, StoreConfig};
 use serde_json::{Value, json};
 
@@ -80,7 +81,7 @@ fn report(age: Duration) -> StatusDocument {
     let decision = decide(&world, &Limits::PRODUCTION);
     let status = |verdict: &Verdict| {
         let guards: Vec<GuardStatus> = verdict.findings.iter().map(Into::into).collect();
-        let status = json!({"member": verdict.member, "action": verdict.action, "sentence": verdict.sentence(), "guards": guards, "instances": [], "was_sent_power_off": false});
+        let status = json!({"member": verdict.member, "action": verdict.action, "sentence": verdict.describe(), "guards": guards, "instances": [], "was_sent_power_off": false});
         serde_json::from_value(status).unwrap()
     };
     let mut members: Vec<MemberStatus> = decision.verdicts.iter().map(status).collect();
@@ -108,7 +109,7 @@ fn report(age: Duration) -> StatusDocument {
         let situation = Situation {
             has_storage_lease: false,
             is_untouched: false,
-            product: apelora_fencing::Product::Incus,
+            product: apelora_status::Product::Incus,
             world: &world,
             facts,
             verdict: decision.verdict(&member.member).unwrap(),
@@ -140,7 +141,7 @@ fn report(age: Duration) -> StatusDocument {
         lease_problems: Vec::new(),
         roster_problem: None,
         layout: Default::default(),
-        product: apelora_fencing::Product::Incus,
+        product: apelora_status::Product::Incus,
         capacity: None,
         worker: "w1".to_owned(),
         dry_run: false,

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use apelora_fencing::ReasonCode;
+use apelora_status::text::ReasonText as _;
 use serde_json::Value;
 
 use crate::FindingCode;

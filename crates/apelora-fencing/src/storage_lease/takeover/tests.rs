@@ -1,5 +1,5 @@
 use super::*;
-use crate::storage_lease::tests::{config, reading, recorded, row};
+use crate::storage_lease::fixtures::{config, reading, recorded, row};
 use crate::storage_lease::{HostRow, HostState, LeaseReading};
 
 type Change = fn(&mut LeaseReading);

@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use apelora_fencing::upkeep::DatabaseOutage;
 use apelora_galera::{
     Action, Blocker, Diagnosis, Node, Report, Situation, Survey, View, describe_rival, diagnose, next_action,
 };
+use apelora_status::upkeep::DatabaseOutage;
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 use tracing::{info, warn};

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use apelora_fencing::MemberName;
-use apelora_fencing::outage::{
+use apelora_incidents::AvailabilityInput;
+use apelora_status::outage::{
     ClusterOutage, Gap, InstanceDowntime, InstanceEnd, Outage, OutageEvent, OutageTracker,
 };
-use apelora_incidents::AvailabilityInput;
 
 use super::instances::Workload;
 use super::network_lease::LeaseFault;

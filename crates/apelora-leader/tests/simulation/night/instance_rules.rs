@@ -8,11 +8,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use apelora_fencing::condition::Condition;
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::recovery::RestartStep;
-use apelora_fencing::status::InstanceStatus;
 use apelora_leader::recovery::{RecoveryEvent, RestartKey};
+use apelora_status::condition::Condition;
+use apelora_status::document::InstanceStatus;
 
 use super::excuses::Excuse;
 use super::instances::{Guest, Workload};

@@ -4,9 +4,9 @@
 //! The invariants of the random nights must hold too.
 
 use apelora_fencing::cluster_view::EvacuationStatus;
-use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::write::CheckFinding;
 use apelora_fencing::{Limits, ReasonCode};
+use apelora_status::condition::{Condition, MemberState};
 
 use super::instances::Workload;
 use super::rng::Rng;

@@ -15,10 +15,10 @@ use std::collections::BTreeMap;
 use apelora_api::Level;
 use apelora_fencing::ProofKind;
 use apelora_fencing::cluster_view::Healing;
-use apelora_fencing::condition::MemberState;
-use apelora_fencing::forecast::Doubt;
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::stored_rows::MemberColumns;
+use apelora_status::condition::MemberState;
+use apelora_status::forecast::Doubt;
 
 use super::excuses::{self, Excuse};
 use super::instances::Workload;

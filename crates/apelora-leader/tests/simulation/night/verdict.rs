@@ -2,7 +2,7 @@
 
 use apelora_api::Status;
 use apelora_fencing::stored_rows::MemberColumns;
-use apelora_fencing::worker_report::{Host, WorkerReport};
+use apelora_status::worker_report::{Host, WorkerReport};
 use apelora_verdict::{CurrentPass, Facts, LeaderView, Server, verdict};
 
 use super::site::ms;

@@ -5,7 +5,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use apelora_fencing::memory_store::MemoryStore;
-use apelora_fencing::outage::OutageTracker;
 use apelora_fencing::proof::{SendAnswer, SendPermit, SendReport};
 use apelora_fencing::write::{CommitError, Write};
 use apelora_fencing::{BootTime, Epoch, HolderId, Limits, MemberName, ReasonCode, RecordId, Ticket, Way};
@@ -16,6 +15,7 @@ use apelora_leader::status_builder::{PassNotes, StatusBuilder};
 use apelora_leader::supervisor::{Leadership, SupervisorSettings};
 use apelora_leader::{NetworkWatch, Recovery, Standby, Supervisor};
 use apelora_lease::Round;
+use apelora_status::outage::OutageTracker;
 use uuid::Uuid;
 
 use super::NEVER;
@@ -26,7 +26,6 @@ use super::network_lease::{LeaseRules, NetworkLease};
 use super::recovery_effects::{Operation, RecoveryTables};
 use super::rng::Rng;
 use super::script::ScriptEvent;
-
 use super::server::BmcAnswer;
 use super::site::{Site, ms};
 use super::timing::Delays;

@@ -7,13 +7,14 @@ use apelora_fencing::network_lease::ValveGap;
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::stored_rows::{EvidenceTopic, RecordStatus, ValveSign};
-use apelora_fencing::worker_report::{REPORT_LIFETIME, WorkerReport};
 use apelora_fencing::write::{
-    CommitError, Committed, Contradiction, Evidence, EvidenceKind, FinalRecord, Intent, Means, NewProof,
-    ProofSource, RecordOutcome, Withdrawal,
+    CommitError, Committed, Contradiction, Evidence, EvidenceDetail, EvidenceKind, FinalRecord, Intent,
+    Means, NewProof, ProofSource, RecordOutcome, Withdrawal,
 };
-use apelora_fencing::{MemberName, OpenEnum, ReasonCode, Way, Write};
+use apelora_fencing::{MemberName, ReasonCode, Way, Write};
 use apelora_sharing::{Head, HostReport, ListedHost, Role};
+use apelora_status::OpenEnum;
+use apelora_status::worker_report::{REPORT_LIFETIME, WorkerReport};
 use apelora_store::{AuditRecord, LeaderHandle, Store};
 use serde_json::Value;
 
@@ -52,7 +53,11 @@ on_every_engine!(
         fail_member(&leader, "a").await;
         lab.bind_members().await;
         let record = send_bar(&leader, None).await;
-        let step = Evidence { offset: secs(1), kind: EvidenceKind::Lease, detail: "barred".into() };
+        let step = Evidence {
+            offset: secs(1),
+            kind: EvidenceKind::Lease,
+            detail: EvidenceDetail::Reported("barred".into()),
+        };
         let end = FinalRecord {
             outcome: RecordOutcome::Success,
             evidence: vec![step],

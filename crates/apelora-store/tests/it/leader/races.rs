@@ -318,7 +318,7 @@ on_every_engine!(
                         if replaced {
                             assert_eq!(
                                 proofs[1].voided,
-                                Some(apelora_fencing::OpenEnum::Known(VoidReason::Replaced))
+                                Some(apelora_status::OpenEnum::Known(VoidReason::Replaced))
                             );
                         }
                         replaced

@@ -17,8 +17,8 @@ use apelora_fencing::storage_lease::{
 };
 use apelora_fencing::time::{BootTime, Clock};
 use apelora_fencing::write::{
-    Evidence, EvidenceKind, FinalRecord, GuardValues, Intent, Means, NewProof, Observation, ObservedMember,
-    OnlineDetails, ProofSource, RecordOutcome,
+    Evidence, EvidenceDetail, EvidenceKind, FinalRecord, GuardValues, Intent, Means, NewProof, Observation,
+    ObservedMember, OnlineDetails, ProofSource, RecordOutcome,
 };
 use apelora_fencing::{Limits, ReasonCode, Ticket, Write};
 use apelora_store::{LeaderConfig, LeaderHandle, NodeChange, NodeColumn, NodePatch, Store, WriteResult};
@@ -142,8 +142,11 @@ pub fn power_off_proof(ground: OffOrigin) -> PowerOffProof {
 /// Returns the write that closes the record of a successful power-off.
 pub fn success(record: RecordId) -> FinalRecord {
     let sent_at = BootTime::new(secs(9));
-    let evidence_at =
-        |ms, what| Evidence { offset: Duration::from_millis(ms), kind: what, detail: "200".into() };
+    let evidence_at = |ms, what| Evidence {
+        offset: Duration::from_millis(ms),
+        kind: what,
+        detail: EvidenceDetail::Reported("200".into()),
+    };
     FinalRecord {
         record,
         outcome: RecordOutcome::Success,

@@ -11,8 +11,10 @@ use apelora_fencing::write::{
     AuditAction, AuditedRefusal, Check, CheckFinding, CommitError, Committed, Contradiction, GuardValues,
     Intent, OnlineDetails, Withdrawal,
 };
-use apelora_fencing::{OpenEnum, ReasonCode, Write};
+use apelora_fencing::{ReasonCode, Write};
 use apelora_maintenance::Scope;
+use apelora_status::OpenEnum;
+use apelora_status::text::ReasonText as _;
 use apelora_store::{
     AuditQuery, AuditRecord, Direction, LeaderHandle, OffConfirmation, OperatorWriteError, ProofDetails,
     ProofQuery, RecordQuery, Store,

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use apelora_fencing::condition::MemberState::{self, Healthy, Locked, Silent};
+use apelora_status::condition::MemberState;
+use apelora_status::condition::MemberState::{Healthy, Locked, Silent};
 use apelora_store::{LeaderHandle, Store};
 use serde_json::json;
 

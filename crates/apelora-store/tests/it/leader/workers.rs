@@ -1,7 +1,7 @@
 //! Tests of the workers' reports about themselves.
 
 use apelora_fencing::HolderId;
-use apelora_fencing::worker_report::{REPORT_LIFETIME, WorkerReport};
+use apelora_status::worker_report::{REPORT_LIFETIME, WorkerReport};
 use uuid::Uuid;
 
 use crate::lab::SharedLab;

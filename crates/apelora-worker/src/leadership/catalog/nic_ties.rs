@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use apelora_fencing::layout::NicTie;
-use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::restart_plan::Evacuate;
 use apelora_incus::{Device, Instance, InstanceConfig};
+use apelora_status::layout::NicTie;
+use apelora_status::text::instance_label;
 
 use super::{Catalog, autostart};
 
@@ -65,7 +65,7 @@ impl Catalog {
                 .iter()
                 .filter(|it| it.config.as_ref().is_some_and(|it| evacuate(it) == Evacuate::Stop));
             let others = needy.chain(stopping).filter(|it| self.deciding_profiles(it).contains(profile));
-            tie.must_stay = others.map(|it| InstanceId::label(&it.project, &it.name)).collect();
+            tie.must_stay = others.map(|it| instance_label(&it.project, &it.name)).collect();
             tie.has_unread = instances.iter().any(|instance| instance.config.is_none());
         }
         ties.into_values().collect()

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use apelora_fencing::layout::{Layout, NicTie, Quorum, Service, sole_holder};
+use apelora_fencing::MemberName;
 use apelora_fencing::restart_plan::GroupRule;
-use apelora_fencing::{MemberName, OpenEnum};
 use apelora_incus::{Client, IncusError, Instance, InstanceConfig, Pool, Project};
+use apelora_status::OpenEnum;
+use apelora_status::layout::{Layout, NicTie, Quorum, Service, sole_holder};
 use futures_util::future::{BoxFuture, join_all};
 
 use super::valve_gap::{NetworkKey, deciding_networks};

@@ -218,7 +218,7 @@ fn add_gpu(config: &mut InstanceConfig) {
 
 /// Describes each tie by its profile, its instances and those that must stay.
 fn ties(catalog: &Catalog, instances: &[apelora_incus::Instance]) -> Vec<String> {
-    let describe = |tie: apelora_fencing::layout::NicTie| {
+    let describe = |tie: apelora_status::layout::NicTie| {
         let (project, profile) = tie.profile.unwrap_or_default();
         let names: Vec<_> = tie.instances.into_iter().map(|(_, name)| name).collect();
         format!("{project}/{profile}: {} [{}]", names.join(" "), tie.must_stay.join(" "))

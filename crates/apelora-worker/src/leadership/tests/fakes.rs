@@ -5,10 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use apelora_fencing::cluster_view::MemberReport;
 use apelora_fencing::cluster_view::{
-    ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, NewConnection,
-    SecondView, ViewError,
+    ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, MemberReport,
+    NewConnection, SecondView, ViewError,
 };
 use apelora_fencing::identity::RawIdentity;
 use apelora_fencing::memory_store::MemoryStore;
@@ -185,7 +184,7 @@ impl DatabaseReader for Arc<FakeDatabase> {
     fn report<'a>(
         &'a self,
         _: HolderId,
-        _: Option<&'a apelora_fencing::worker_report::WorkerReport>,
+        _: Option<&'a apelora_status::worker_report::WorkerReport>,
     ) -> ReadFuture<'a, ()> {
         async move { Ok(()) }.boxed()
     }

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::status;
 use apelora_fencing::stored_rows::{MemberRow, RecordStatus};
 use apelora_fencing::write::{AuditAction, RecordOutcome};
 use apelora_fencing::{Clock, MemberName};
+use apelora_status::document;
 use tempfile::TempDir;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -180,7 +180,7 @@ impl Harness {
     }
 
     /// Returns the latest status document.
-    pub(crate) fn status(&self) -> status::StatusDocument {
+    pub(crate) fn status(&self) -> document::StatusDocument {
         let statuses = self.database.statuses.lock().unwrap();
         serde_json::from_str(statuses.last().expect("nothing was published")).unwrap()
     }

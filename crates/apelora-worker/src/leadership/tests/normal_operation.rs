@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::ListedStatus;
-use apelora_fencing::status::MapCondition;
 use apelora_fencing::write::RecordOutcome;
-use apelora_fencing::{MemberName, OpenEnum};
+use apelora_status::OpenEnum;
+use apelora_status::document::MapCondition;
 use tokio::time::sleep;
 
 use super::harness::{Harness, wait_secs};

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use apelora_fencing::condition::Condition;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::recovery::{RecoveryRow, RestartStep};
-use apelora_fencing::status::InstanceStatus;
 use apelora_fencing::{Clock, MemberName};
 use apelora_http::{Cause, ClientIdentity, Dial, Dialed, Dialing, Endpoint};
 use apelora_lab::https::TlsIdentity;
 use apelora_lab::incus::{self, ClusterPlan, EventKind, InstancePlan, ReportedUptime};
+use apelora_status::condition::Condition;
+use apelora_status::document::InstanceStatus;
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
 use tokio::task::AbortHandle;

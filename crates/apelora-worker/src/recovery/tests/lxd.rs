@@ -1,8 +1,8 @@
 //! Tests recoveries on a cluster that answers as the source of LXD 6.9 says. No real LXD 6.9 has been asked.
 
 use apelora_fencing::restart_plan::StayReason;
-use apelora_fencing::{OpenEnum, Product};
 use apelora_lab::incus::{InstancePlan, PlacementGroupPlan};
+use apelora_status::{OpenEnum, Product};
 
 use super::harness::{RecoveryHarness, plan};
 use super::outcomes::{FAILED, SURVIVORS, container};

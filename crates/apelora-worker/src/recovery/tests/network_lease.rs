@@ -4,13 +4,13 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use apelora_fencing::OpenEnum;
 use apelora_fencing::network_lease::{Unarmed, ValveGap};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::write::RecordOutcome;
 use apelora_lab::incus::{InstancePlan, PoolPlan};
 use apelora_lab::site::LeaseAgents;
 use apelora_lease::{Orders, Phase, Roster, Round, Standing, WAIT};
+use apelora_status::OpenEnum;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};

@@ -1,8 +1,8 @@
 //! Tests which networks and volumes the worker asks for, and what a slow one costs.
 
-use apelora_fencing::OpenEnum;
-use apelora_fencing::layout::Service;
 use apelora_lab::incus::{InstancePlan, PoolPlan, RequestFault};
+use apelora_status::OpenEnum;
+use apelora_status::layout::Service;
 
 use super::harness::{RecoveryHarness, WORKER_MAC};
 use super::outcomes::container;

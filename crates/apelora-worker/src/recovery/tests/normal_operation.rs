@@ -4,6 +4,7 @@ use apelora_fencing::MemberName;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::StayReason;
 use apelora_lab::incus::InstancePlan;
+use apelora_status::text::StayText as _;
 
 use super::harness::{RecoveryHarness, plan};
 use crate::leadership::tests::harness::wait_secs;

@@ -6,10 +6,10 @@ use apelora_client::api::{Member, WorkSafety};
 use apelora_client::{Client, ClientError};
 use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::ListedStatus;
-use apelora_fencing::condition::MemberState;
-use apelora_fencing::evacuation::{Prediction, Survey, Whereabouts, avoidable};
-use apelora_fencing::foreign_text::shell_quote;
 use apelora_fencing::recovery::InstanceId;
+use apelora_status::condition::MemberState;
+use apelora_status::foreign_text::shell_quote;
+use apelora_verdict::evacuation::{Prediction, Survey, Whereabouts, avoidable};
 use apelora_worker::IncusConfig;
 use apelora_worker::evacuation::{
     Evacuation, EvacuationError, check_before_lock, close_targets, evacuate, survey,

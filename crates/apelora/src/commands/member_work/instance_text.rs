@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use apelora_fencing::MemberName;
-use apelora_fencing::evacuation::{Fate, Prediction, Survey, Whereabouts};
 use apelora_fencing::recovery::InstanceId;
+use apelora_status::text::instance_label;
+use apelora_verdict::evacuation::{Fate, Prediction, Survey, Whereabouts};
 use serde_json::{Value, json};
 
 pub(super) fn label(id: &InstanceId) -> String {
-    InstanceId::label(&id.project, &id.name)
+    instance_label(&id.project, &id.name)
 }
 
 /// Returns one line for each fate, the worst last.

@@ -2,9 +2,9 @@
 
 use apelora_client::api::{Member, PowerLock};
 use apelora_client::{Client, ClientError};
-use apelora_fencing::evacuation::Whereabouts;
-use apelora_fencing::foreign_text::shell_quote;
 use apelora_maintenance::json::{format_iso, parse_iso};
+use apelora_status::foreign_text::shell_quote;
+use apelora_verdict::evacuation::Whereabouts;
 use serde_json::json;
 use time::PrimitiveDateTime;
 

@@ -2,10 +2,10 @@
 //!
 //! They never change the roster. That takes the protection from all members for a while, and can leave the lease off.
 
-use apelora_fencing::Product;
 use apelora_lease::roster::MIN_MEMBERS;
 use apelora_lease::{Phase, Roster};
 use apelora_sharing::Version;
+use apelora_status::Product;
 
 use crate::sharing::network_lease::roster_of;
 

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use apelora_client::Client;
 use apelora_client::api::Member;
-use apelora_fencing::Product;
-use apelora_fencing::condition::MemberState;
 use apelora_fencing::network_lease::unanswered_addresses;
 use apelora_lease::change::{self, Facts, Step, Wanted};
 use apelora_lease::{BARRED_REBOOT, LEASE, Phase, Roster, Round, roster};
 use apelora_sharing::{HostReport, Key};
+use apelora_status::Product;
+use apelora_status::condition::MemberState;
 
 use super::layout::{Layout, address_of, moved_hosts};
 use super::networks;

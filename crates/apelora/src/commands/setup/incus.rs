@@ -5,7 +5,7 @@ pub(super) mod trust;
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs as _};
 use std::path::PathBuf;
 
-use apelora_fencing::Product;
+use apelora_status::Product;
 use apelora_worker::enrolment::{self, HealingSetting, IncusError, Member, RefusalKind, Token, View};
 use apelora_worker::{IncusConfig, incus_endpoint};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair, PKCS_ECDSA_P384_SHA384};

@@ -24,28 +24,26 @@ mod tests;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
-
 use std::time::Duration;
 
-use apelora_fencing::Product;
 use apelora_sharing::Role;
+use apelora_status::Product;
+use execute::execute;
+use incus::{Cluster, Connection};
+use join_token::Joining;
+use step::{Plan, Step, list};
 
 use crate::cli::SetupArgs;
 use crate::command_error::CommandError;
 use crate::config::{EnvVars, Installation};
 use crate::local::files::{Files, at};
+use crate::local::host::{Host, Services};
+use crate::local::join_file::JoinFile;
 use crate::local::mariadb;
 use crate::local::snapshot::file_key;
 use crate::output::{print_message, say};
-
-use crate::local::host::{Host, Services};
-use crate::local::join_file::JoinFile;
 use crate::sharing::root_login;
 use crate::sharing::state::{Joined, State};
-use execute::execute;
-use incus::{Cluster, Connection};
-use join_token::Joining;
-use step::{Plan, Step, list};
 
 /// Maximum size of a join file in bytes.
 const JOIN_FILE_MAX: u64 = 64 << 20;

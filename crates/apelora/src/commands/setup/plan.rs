@@ -2,8 +2,8 @@
 
 use std::net::Ipv4Addr;
 
-use apelora_fencing::Product;
-use apelora_fencing::product::OLD_LXD_LIMITS;
+use apelora_status::Product;
+use apelora_status::product::OLD_LXD_LIMITS;
 use serde_json::json;
 
 use super::incus::{Cluster, Server};

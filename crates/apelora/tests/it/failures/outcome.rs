@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use apelora_fencing::OpenEnum;
 use apelora_fencing::stored_rows::RecordStatus;
+use apelora_status::OpenEnum;
 use apelora_store::FenceRecord;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};

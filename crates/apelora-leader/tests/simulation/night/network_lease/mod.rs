@@ -16,11 +16,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use apelora_fencing::cluster_view::ClusterView;
-use apelora_fencing::network_lease::{NetworkLeaseInput, NetworkLeaseStatus};
-use apelora_fencing::status::MemberStatus;
+use apelora_fencing::network_lease::NetworkLeaseInput;
 use apelora_fencing::{MemberName, Ticket};
 use apelora_lease::wire::LEADER;
 use apelora_lease::{Message, Orders, Phase, Roster, Round};
+use apelora_status::document::MemberStatus;
+use apelora_status::network_lease::NetworkLeaseStatus;
 
 pub(super) use self::faults::{LeaseFault, inject};
 use self::host::{Datagram, Machine, RATES};

@@ -1,5 +1,6 @@
 //! Incidents that check what pages and `fence explain` say about locks and dead BMCs.
 
+use apelora_status::text::ReasonText as _;
 use apelora_fencing::ReasonCode;
 
 use super::{END, FENCED_IN, Fault, Incident, MemberState, Site, VICTIM, ms, play};

@@ -2,7 +2,7 @@
 
 use apelora_fencing::ProofKind;
 use apelora_fencing::cluster_view::EvacuationStatus;
-use apelora_fencing::condition::MemberState;
+use apelora_status::condition::MemberState;
 
 use super::{FENCED_IN, Fault, Incident, Site, VICTIM, play};
 use crate::night::leases::DEAD_TIME;

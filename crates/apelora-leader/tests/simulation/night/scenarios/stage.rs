@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use apelora_status::text::Describe as _;
 use apelora_fencing::Limits;
 use apelora_fencing::chassis::Firmware;
 use apelora_fencing::cluster_view::Healing;
@@ -10,10 +11,7 @@ use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::recovery::InstanceId;
 use apelora_leader::recovery::OperationResult;
-use apelora_nights::{
-    BOOT_TIME, BmcEvent, ClusterEvent, Heartbeats, Instance, InstanceEvent, OFFLINE_THRESHOLD, Protocol,
-    ServerEvent, Setup, Step, WorkerEvent,
-};
+use apelora_nights::{BOOT_TIME, BmcEvent, ClusterEvent, Heartbeats, Instance, InstanceEvent, OFFLINE_THRESHOLD, Protocol, ServerEvent, Setup, Step, WorkerEvent};
 
 use crate::night::NEVER;
 use crate::night::chassis::Chassis;
@@ -374,6 +372,6 @@ fn limits(setup: &Setup) -> Result<Limits, String> {
     );
     match settings.keys().next() {
         Some(name) => unknown(name),
-        None => limits.map_err(|error| error.to_string()),
+        None => limits.map_err(|error| error.describe()),
     }
 }

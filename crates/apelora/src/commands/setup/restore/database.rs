@@ -5,7 +5,7 @@ use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use apelora_fencing::worker_report::REPORT_LIFETIME;
+use apelora_status::worker_report::REPORT_LIFETIME;
 use apelora_store::{DatabaseUrl, Outline};
 
 use super::copy::ConfigCopy;

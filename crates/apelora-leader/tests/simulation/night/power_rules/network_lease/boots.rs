@@ -1,9 +1,9 @@
 //! A server that boots during or after its bar.
 
-use apelora_fencing::condition::MemberState;
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::network_lease::BarFacts;
 use apelora_fencing::{Limits, ProofKind, ReasonCode};
+use apelora_status::condition::MemberState;
 
 use super::{END, Fault, Incident, LeaseFault, RESTARTED_IN, Site, VICTIM, no_bmc, play, play_armed};
 use crate::night::instances::Guest;

@@ -2,10 +2,10 @@
 
 use apelora_api::Level;
 use apelora_fencing::cluster_view::{Healing, NewConnection};
-use apelora_fencing::condition::MemberState;
 use apelora_fencing::network_lease::{Unarmed, ValveGap};
 use apelora_fencing::stored_rows::RecordStatus;
 use apelora_fencing::{ProofKind, ReasonCode};
+use apelora_status::condition::MemberState;
 
 use super::{
     BARRED_AND_RESTARTED_IN, END, Fault, Incident, LeaseFault, RESTARTED_IN, VICTIM, has_record, median,

@@ -10,9 +10,11 @@ mod second_witness;
 
 use std::cell::RefCell;
 
-use apelora_fencing::network_lease::{NetworkLeaseStatus, Unarmed};
+use apelora_fencing::network_lease::Unarmed;
 use apelora_fencing::stored_rows::RecordStatus;
-use apelora_fencing::{OpenEnum, ProofKind, ReasonCode};
+use apelora_fencing::{ProofKind, ReasonCode};
+use apelora_status::OpenEnum;
+use apelora_status::network_lease::NetworkLeaseStatus;
 
 use super::{END, Fault, Incident, Site, VICTIM, ms, play};
 use crate::night::network_lease::LeaseFault;

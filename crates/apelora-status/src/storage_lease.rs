@@ -1,0 +1,14 @@
+//! Explains what the storage leases prove, and what is wrong with their configuration.
+
+#[cfg(test)]
+#[path = "../../apelora-fencing/src/storage_lease/fixtures.rs"]
+mod fixtures;
+mod problems;
+mod proposal;
+mod report;
+
+#[cfg(test)]
+use apelora_fencing::{BootTime, storage_lease::*};
+pub use problems::problems;
+pub use proposal::HostsProposal;
+pub use report::{LeaseCode, LeaseReason, LeaseReportRow, ProofProgress, report_rows};

@@ -1,0 +1,18 @@
+//! The text for the types of the safety core, which has none of its own.
+
+mod audit;
+mod decision;
+mod network_lease;
+mod reason;
+mod restart_plan;
+
+pub use audit::{ProofText, with_bar_refusal};
+pub use network_lease::{UnarmedText, ValveGapText};
+pub use reason::{ReasonText, fill_in_member};
+pub use restart_plan::{StayText, instance_label};
+
+/// Converts a value of the safety core to text for operators. It replaces `Display`, which only the core could implement.
+pub trait Describe {
+    /// Returns the text. It is a clause without a final period, unless the implementation says otherwise.
+    fn describe(&self) -> String;
+}

@@ -1,0 +1,92 @@
+//! Text that is stored in audit rows and in the evidence of fence records.
+
+use apelora_fencing::ProofKind;
+use apelora_fencing::storage_lease::RecordedLease;
+use apelora_fencing::write::{AuditedRefusal, EvidenceDetail, LockTakeover};
+
+use super::{Describe, ReasonText as _};
+
+/// The wording of one kind of proof.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProofText {
+    /// Why the member counts as off, as a clause for the audit trail.
+    pub evidence: &'static str,
+    /// What has proven it off, for the worker's log.
+    pub source: &'static str,
+    /// The words of a member's condition, before and after the proof's age.
+    pub condition: (&'static str, &'static str),
+}
+
+impl ProofText {
+    /// Returns the wording of `kind`.
+    pub const fn of(kind: ProofKind) -> Self {
+        match kind {
+            ProofKind::PowerOff => {
+                Self { evidence: "its BMC reads Off", source: "its power", condition: ("proven off", "") }
+            }
+            ProofKind::LeaseDead => Self {
+                evidence: "its storage lease is dead",
+                source: "its storage lease",
+                condition: ("proven off", " by its storage lease"),
+            },
+            ProofKind::Person => Self {
+                evidence: "a person confirmed that it is off",
+                source: "a person's confirmation",
+                condition: ("confirmed off by a person", ""),
+            },
+            ProofKind::CutOff => Self {
+                evidence: "its boot is barred, and its network lease has ended",
+                source: "its network lease",
+                condition: ("cut off", " by its network lease"),
+            },
+        }
+    }
+}
+
+/// Adds why the bar was refused to `text`, which says that about the power-off.
+pub fn with_bar_refusal(text: String, refusal: &AuditedRefusal) -> String {
+    match refusal.bar {
+        None => text,
+        Some(reason) if text.contains(reason.sentence()) => {
+            format!("{text} That also prevents a bar of its boot.")
+        }
+        Some(reason) => format!("{text} A bar of its boot is refused too. {}", reason.sentence()),
+    }
+}
+
+impl Describe for EvidenceDetail {
+    fn describe(&self) -> String {
+        match self {
+            Self::Reported(text) => text.clone(),
+            Self::WrongIdentity(error) => error.describe(),
+            Self::BarSent(boot) => {
+                format!("a majority holds timed promises to boot {boot}, and is told to bar it")
+            }
+            Self::BarConfirmed(left) => {
+                format!("a majority has barred the boot; their promises last {} s more", left.as_secs())
+            }
+            Self::LeaseExpired => {
+                "a majority has barred the boot, and their promises have run out".to_owned()
+            }
+        }
+    }
+}
+
+/// A sentence for the audit trail and the log.
+impl Describe for LockTakeover {
+    fn describe(&self) -> String {
+        let (member, RecordedLease { lockspace, host_id, generation, .. }) = (&self.member, &self.lease);
+        let lease = format_args!("host {host_id}, generation {generation}, in {lockspace}");
+        match &self.result {
+            None => format!(
+                "{member} is off and has stopped renewing its lease, so sanlock may be told that it is dead ({lease})."
+            ),
+            Some(Ok(())) => {
+                format!("sanlock was told that {member} is dead ({lease}). Its locks can be taken over.")
+            }
+            Some(Err(problem)) => {
+                format!("sanlock did not confirm that it frees the locks of {member} ({lease}): {problem}.")
+            }
+        }
+    }
+}
