@@ -9,6 +9,7 @@ use apelora_fencing::{BootTime, Clock};
 use apelora_maintenance::Stamp;
 use rustix::time::{ClockId, clock_gettime};
 use time::{OffsetDateTime, PrimitiveDateTime};
+use tokio::time::MissedTickBehavior;
 use uuid::Uuid;
 
 use crate::config::{BMC_SECRET_PREFIX, EnvVars};
@@ -72,6 +73,13 @@ impl Clock for BootClock {
         let nanos = u32::try_from(now.tv_nsec).unwrap_or_default();
         BootTime::new(Duration::new(secs, nanos))
     }
+}
+
+/// Returns an interval that fires immediately, then once per period. Missed ticks are not caught up.
+pub fn interval(period: Duration) -> tokio::time::Interval {
+    let mut ticker = tokio::time::interval(period);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticker
 }
 
 /// Creates a random id.

@@ -9,9 +9,9 @@ use apelora_notify::OUTBOX_RETENTION;
 use apelora_store::{Retention, Store};
 use time::PrimitiveDateTime;
 use tokio::task::JoinSet;
-use tokio::time::MissedTickBehavior;
 
 use crate::config::ServerSettings;
+use crate::system::interval;
 
 /// How long change ids are kept. The store looks up such an id to find out whether an unanswered COMMIT took
 /// effect.
@@ -101,13 +101,6 @@ async fn prune_audit(store: Store, days: u32, now: fn() -> PrimitiveDateTime) {
             Err(error) => log_failure("pruning of refused power-offs", &error),
         }
     }
-}
-
-/// Returns an interval that fires immediately, then once per period. Missed ticks are not caught up.
-pub(crate) fn interval(period: Duration) -> tokio::time::Interval {
-    let mut ticker = tokio::time::interval(period);
-    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    ticker
 }
 
 /// Logs the error of a cleanup task. The task tries again at its next scheduled run.

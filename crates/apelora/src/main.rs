@@ -6,8 +6,6 @@
 mod cleanup;
 mod cli;
 mod commands;
-#[cfg(feature = "demo")]
-mod demo;
 mod filesystem;
 #[cfg(test)]
 #[path = "../../apelora-host/src/generated_docs.rs"]

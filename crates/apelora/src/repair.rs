@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use apelora_store::Store;
 
-use crate::cleanup::interval;
 use crate::config::{Reconcile, ServerSettings};
-use crate::system;
+use crate::system::{self, interval};
 
 /// The interval between scans. If another service clears the maintenance flag of a node that has a hold, the
 /// flag stays cleared until the next scan.

@@ -33,7 +33,7 @@ pub(super) fn create(
     let file = common.config.config.clone();
     let (config, format) = api_client::configure(common, environment.clone())?;
     #[cfg(feature = "demo")]
-    let environment = match super::demo::RunningDemo::serving(&config, &environment) {
+    let environment = match apelora_demo::RunningDemo::serving(&config, &environment) {
         Some(demo) => demo.environment(environment),
         None => environment,
     };

@@ -65,7 +65,7 @@ use crate::config::EnvVars;
 pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), CommandError> {
     #[cfg(feature = "demo")]
     if let Command::NetworkLease(crate::cli::NetworkLeaseCommand::Show(output)) = &cli.command
-        && let Some(running) = demo::RunningDemo::in_place_of_host(&environment)
+        && let Some(running) = apelora_demo::RunningDemo::in_place_of_host(&environment)
     {
         return demo::show_lease(&running, output.format, &environment);
     }

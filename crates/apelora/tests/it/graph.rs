@@ -44,6 +44,7 @@ fn check(crates: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     // Crates that contact or simulate a BMC or the cluster, or that handle BMC secrets.
     let dangerous = [
         "apelora",
+        "apelora-demo",
         "apelora-incus",
         "apelora-ipmi",
         "apelora-lab",
@@ -62,8 +63,8 @@ fn check(crates: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
         must_not(name, &dangerous);
     }
     must_not("apelora-worker", &["apelora-server", "apelora-client", "apelora-policy", "apelora-keystone"]);
-    for name in crates.keys().filter(|name| *name != "apelora") {
-        must_not(name, &["apelora-host", "apelora-lab", "apelora"]);
+    for name in crates.keys().filter(|name| !["apelora", "apelora-demo"].contains(&name.as_str())) {
+        must_not(name, &["apelora-demo", "apelora-host", "apelora-lab", "apelora"]);
     }
     for name in crates.keys() {
         must_not(name, &["apelora-nights"]);

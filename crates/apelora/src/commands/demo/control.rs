@@ -2,15 +2,14 @@
 
 use std::ffi::OsString;
 
+use apelora_demo::control::{ControlRequest, ControlResponse, DemoEvent, send, socket_folder};
+use apelora_demo::{DemoCluster, RunningDemo};
 use serde::{Deserialize, Serialize};
 
-use super::RunningDemo;
 use crate::cli::{DemoCommand, DemoMemberArgs};
 use crate::command_error::CommandError;
 use crate::commands::network_lease::show;
-use crate::demo::DemoCluster;
-use crate::demo::control::{ControlRequest, ControlResponse, DemoEvent, send, socket_folder};
-use crate::output::{Format, print_raw, terminal_width};
+use crate::output::{Format, print_message, print_raw, terminal_width};
 use crate::printable::printable;
 
 const NO_LEASE: &str = "The network lease is off. `apelora demo --network-lease` starts a demo with it.";
@@ -35,7 +34,7 @@ pub(super) fn run(command: DemoCommand, environment: &[(OsString, OsString)]) ->
         }
         DemoCommand::Heal(target) => (DemoEvent::Heal, target),
         DemoCommand::Shell { demo } => {
-            return Err(RunningDemo::find(demo, environment)?.shell(environment.to_vec()));
+            return Err(RunningDemo::find(demo, environment)?.shell(environment.to_vec(), print_message));
         }
     };
     ask(demo, &Request::Simulate(ControlRequest { event, member }), environment)

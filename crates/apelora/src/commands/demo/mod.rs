@@ -2,7 +2,6 @@
 
 mod confinement;
 mod control;
-mod introduction;
 
 use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -10,6 +9,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_demo::control::{ControlSocket, socket_folder};
+use apelora_demo::{DemoCluster, RunningDemo, event_log, introduction, populate};
 use apelora_fencing::storage_lease::LeaseConfig;
 use apelora_maintenance::Stamp;
 use apelora_server::{Server, ServerConfig};
@@ -19,7 +20,7 @@ use apelora_worker::{ProviderSettings, WorkerConfig};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::watch;
 
-pub(super) use self::confinement::{RunningDemo, confine};
+pub(super) use self::confinement::confine;
 pub(super) use self::control::show_lease;
 use super::cluster_settings::{DEMO_DATABASE, DEMO_FOLDER_PREFIX};
 use super::{server, worker};
@@ -28,8 +29,7 @@ use crate::command_error::CommandError;
 use crate::config::{
     Configuration, EnvVars, LogFormat, LogSettings, Provenance, ServerOptions, Sources, WorkerOptions, load,
 };
-use crate::demo::control::{ControlSocket, socket_folder};
-use crate::demo::{DemoCluster, event_log, populate};
+use crate::output::print_raw;
 use crate::{logging, signals, system};
 
 /// The usual port of the Bare Metal API.
@@ -93,7 +93,7 @@ async fn serve(
     // After `apelora login` or `setup`, a command without an endpoint goes to a real cluster.
     let is_default =
         port == DEFAULT_PORT && RunningDemo::addressed_by(environment).is_some_and(|demo| demo.url() == url);
-    introduction::print(&url, !is_default, &env_file, &cluster.bmc_map(), args.network_lease)?;
+    print_raw(&introduction::text(&url, !is_default, &env_file, &cluster.bmc_map(), args.network_lease))?;
     let trail = event_log::AuditReader::from_now(store.clone()).await;
     let printer = tokio::spawn(event_log::print_events(notices, failures, trail, system::now));
 

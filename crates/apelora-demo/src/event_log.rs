@@ -4,14 +4,13 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use apelora_fencing::write::{AuditAction, RecordOutcome};
+use apelora_host::printable::printable;
+use apelora_host::system::interval;
 use apelora_store::{AuditQuery, AuditRecord, Store};
 use time::PrimitiveDateTime;
 use time::macros::format_description;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::spawn_blocking;
-
-use crate::cleanup::interval;
-use crate::printable::printable;
 
 /// How often the audit trail is read.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,14 +33,14 @@ const ACTIONS_WITH_NOTICE: [&str; 9] = [
 ];
 
 /// Reads new rows of the audit trail.
-pub(crate) struct AuditReader {
+pub struct AuditReader {
     store: Store,
     after: Option<i64>,
 }
 
 impl AuditReader {
     /// Starts at the current end of the audit trail.
-    pub(crate) async fn from_now(store: Store) -> Self {
+    pub async fn from_now(store: Store) -> Self {
         let mut this = Self { store, after: None };
         while !this.new_rows().await.is_empty() {}
         this
@@ -60,7 +59,7 @@ impl AuditReader {
 /// Prints events until the worker's channel closes.
 ///
 /// The events are the worker's messages, the failures that users caused, and new audit rows.
-pub(crate) async fn print_events<S: ToString>(
+pub async fn print_events<S: ToString>(
     mut notices: UnboundedReceiver<S>,
     mut failures: UnboundedReceiver<String>,
     mut trail: AuditReader,

@@ -5,12 +5,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_host::system::interval;
 use apelora_lab::site::{AgentEvent, LeaseAgents};
 use apelora_lease::{Orders, Roster, Round, Valve};
 use apelora_worker::network_lease::Agents;
 use tokio::sync::mpsc::UnboundedSender;
-
-use crate::cleanup::interval;
 
 /// The time between two steps of the agents.
 const TICK: Duration = Duration::from_millis(200);

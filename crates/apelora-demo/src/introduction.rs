@@ -3,22 +3,19 @@
 use std::ffi::OsStr;
 use std::path::Path;
 
-use crate::command_error::CommandError;
-use crate::output::print_raw;
-
-/// Prints the demo's introduction, with example commands.
+/// Returns the demo's introduction, with example commands.
 ///
 /// If `needs_endpoint` is set, the examples include `--endpoint`. `env_file` holds the worker's environment
 /// variables.
-pub(super) fn print(
+pub fn text(
     url: &str,
     needs_endpoint: bool,
     env_file: &Path,
     bmc_map: &Path,
     has_network_lease: bool,
-) -> Result<(), CommandError> {
+) -> String {
     let program = program(std::env::args_os().next().as_deref());
-    print_raw(&render(url, needs_endpoint, &program, env_file, bmc_map, has_network_lease))
+    render(url, needs_endpoint, &program, env_file, bmc_map, has_network_lease)
 }
 
 /// Returns the program name for example commands: `argv[0]` if it includes a directory, otherwise `apelora`.

@@ -9,6 +9,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use apelora_host::config::EnvVars;
 use apelora_lab::incus::PoolPlan;
 use apelora_lab::site::{BmcFault, BmcKind, LeaseAgents, MemberPlan, Site, SiteError, SitePlan};
 use apelora_lease::{Roster, Round};
@@ -19,7 +20,6 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::control::{ControlRequest, ControlResponse, DemoEvent};
 use super::network_lease::DemoAgents;
 use super::nodes::MEMBERS;
-use crate::config::EnvVars;
 
 /// The member whose BMC still has its factory certificate. The BMC map pins that certificate.
 const WITH_FACTORY_CERTIFICATE: &str = "s3";
@@ -28,7 +28,7 @@ const ALL: &str = "all";
 
 /// The simulated cluster and its current failures. Clones share the same cluster.
 #[derive(Clone)]
-pub(crate) struct DemoCluster {
+pub struct DemoCluster {
     site: Arc<Site>,
     /// The agents of the network lease, if that is on.
     agents: Option<Arc<DemoAgents>>,
@@ -44,7 +44,7 @@ impl DemoCluster {
     ///
     /// # Errors
     /// Fails if it cannot listen on loopback or write its files.
-    pub(crate) async fn start(
+    pub async fn start(
         folder: &Path,
         seed: u64,
         unix_time: std::time::Duration,
@@ -73,12 +73,12 @@ impl DemoCluster {
     }
 
     /// Returns what the worker asks in place of real agents; `None` if the network lease is off.
-    pub(crate) fn agents(&self) -> Option<Arc<dyn Agents>> {
+    pub fn agents(&self) -> Option<Arc<dyn Agents>> {
         Some(self.agents.clone()?)
     }
 
     /// Returns the roster and the agents' reports; `None` if the network lease is off.
-    pub(crate) fn lease_reports(&self) -> Option<(&Roster, Round)> {
+    pub fn lease_reports(&self) -> Option<(&Roster, Round)> {
         self.agents.as_deref().map(DemoAgents::reports)
     }
 
@@ -89,7 +89,7 @@ impl DemoCluster {
     ///
     /// # Errors
     /// Fails if the file cannot be written.
-    pub(crate) fn write_environment(&self, folder: &Path, url: &str) -> io::Result<PathBuf> {
+    pub fn write_environment(&self, folder: &Path, url: &str) -> io::Result<PathBuf> {
         let path = folder.join("worker.env");
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
         let secrets = self.secrets();
@@ -106,7 +106,7 @@ impl DemoCluster {
 
     /// Returns the environment variables for a worker of this cluster. Password variables are included, but
     /// with empty values. `folder` takes the place of `/`, so that no file of this host's own installation is used.
-    pub(crate) fn environment(&self, folder: &Path) -> EnvVars {
+    pub fn environment(&self, folder: &Path) -> EnvVars {
         let site = &self.site;
         let path = |path: PathBuf| path.into_os_string();
         let settings = [
@@ -123,22 +123,22 @@ impl DemoCluster {
     }
 
     /// Returns the path of the BMC map.
-    pub(crate) fn bmc_map(&self) -> PathBuf {
+    pub fn bmc_map(&self) -> PathBuf {
         self.site.bmc_map()
     }
 
     /// Returns the hardware UUID of a member.
-    pub(crate) fn hardware_uuid(&self, member: &str) -> Option<String> {
+    pub fn hardware_uuid(&self, member: &str) -> Option<String> {
         self.site.bmc(member).ok().map(|bmc| bmc.uuid().to_owned())
     }
 
     /// Returns the BMC passwords, keyed by the environment variables that the BMC map names.
-    pub(crate) fn secrets(&self) -> &BTreeMap<String, String> {
+    pub fn secrets(&self) -> &BTreeMap<String, String> {
         self.site.secrets()
     }
 
     /// Handles a request from the control socket to break or repair a member.
-    pub(crate) fn handle(&self, request: &ControlRequest) -> ControlResponse {
+    pub fn handle(&self, request: &ControlRequest) -> ControlResponse {
         let member = request.member.as_str();
         if member == ALL {
             return self.handle_network(request.event);

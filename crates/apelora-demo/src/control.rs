@@ -10,13 +10,12 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use apelora_host::local::files::optional;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixListener;
 use tokio::task::JoinSet;
-
-use crate::local::files::optional;
 
 /// Maximum length of a request or a response in bytes.
 const MAX_MESSAGE: u64 = 4_096;
@@ -32,7 +31,7 @@ const LINK_EXTENSION: &str = "files";
 /// A failure or repair that the user can apply to a member of the demo's cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum DemoEvent {
+pub enum DemoEvent {
     /// The machine crashes. Its power stays on.
     Break,
     /// The server loses its power.
@@ -51,17 +50,17 @@ pub(crate) enum DemoEvent {
 
 /// A request to the demo.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ControlRequest {
+pub struct ControlRequest {
     /// The failure or repair to simulate.
-    pub(crate) event: DemoEvent,
+    pub event: DemoEvent,
     /// The name of the affected member, or `all` for the whole network.
-    pub(crate) member: String,
+    pub member: String,
 }
 
 /// The demo's response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum ControlResponse {
+pub enum ControlResponse {
     /// The request succeeded. The string is a message for the user.
     Done(String),
     /// The request was refused. The string gives the reason and the remedy.
@@ -70,7 +69,7 @@ pub(crate) enum ControlResponse {
 
 /// An error on the control socket, in either the demo or the command that connects to it.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ControlError {
+pub enum ControlError {
     /// No demo is running.
     #[error("no demo is running; start one in another terminal with `apelora demo`")]
     NoDemo,
@@ -95,7 +94,7 @@ pub(crate) enum ControlError {
 
 /// Returns the directory for control sockets: under `XDG_RUNTIME_DIR` if available, otherwise under
 /// `temporary`.
-pub(crate) fn socket_folder(environment: &[(OsString, OsString)], temporary: &Path) -> PathBuf {
+pub fn socket_folder(environment: &[(OsString, OsString)], temporary: &Path) -> PathBuf {
     let runtime = environment.iter().find(|(name, _)| name == "XDG_RUNTIME_DIR").map(|(_, value)| value);
     match runtime.map(Path::new).filter(|folder| folder.is_absolute() && folder.is_dir()) {
         Some(folder) => folder.join("apelora-demo"),
@@ -104,7 +103,7 @@ pub(crate) fn socket_folder(environment: &[(OsString, OsString)], temporary: &Pa
 }
 
 /// The socket of a running demo. Dropping this value removes the socket file.
-pub(crate) struct ControlSocket {
+pub struct ControlSocket {
     folder: PathBuf,
     socket: PathBuf,
     listener: UnixListener,
@@ -115,7 +114,7 @@ impl ControlSocket {
     ///
     /// # Errors
     /// Fails if `folder` is not private to the user, or if the socket cannot be created.
-    pub(crate) fn open(folder: &Path, port: u16) -> Result<Self, ControlError> {
+    pub fn open(folder: &Path, port: u16) -> Result<Self, ControlError> {
         let socket = folder.join(format!("{port}.sock"));
         // Retry, because another demo may be exiting and removing the directory at this moment.
         let mut tries = 0;
@@ -135,14 +134,14 @@ impl ControlSocket {
     }
 
     /// Tells [`locate`] where the demo keeps its files.
-    pub(crate) fn publish(&self, files: &Path) -> io::Result<()> {
+    pub fn publish(&self, files: &Path) -> io::Result<()> {
         let link = self.socket.with_extension(LINK_EXTENSION);
         optional(fs::remove_file(&link))?;
         std::os::unix::fs::symlink(files, link)
     }
 
     /// Serves requests until the future is dropped.
-    pub(crate) async fn serve<R: DeserializeOwned + Send + 'static>(
+    pub async fn serve<R: DeserializeOwned + Send + 'static>(
         &self,
         handle: impl Fn(R) -> ControlResponse + Clone + Send + 'static,
     ) {
@@ -194,7 +193,7 @@ impl Drop for ControlSocket {
 
 /// Sends a request to the demo whose API listens on `port`. If `port` is `None`, the request goes to the most
 /// recently started demo.
-pub(crate) fn send(
+pub fn send(
     folder: &Path,
     port: Option<u16>,
     request: &impl Serialize,
@@ -215,7 +214,7 @@ pub(crate) fn send(
 }
 
 /// Returns the folder with the files of the demo that [`send`] would reach.
-pub(crate) fn locate(folder: &Path, port: Option<u16>) -> Result<PathBuf, ControlError> {
+pub fn locate(folder: &Path, port: Option<u16>) -> Result<PathBuf, ControlError> {
     let (socket, _) = connect(folder, port)?;
     fs::read_link(socket.with_extension(LINK_EXTENSION)).map_err(|error| ControlError::Io(socket, error))
 }

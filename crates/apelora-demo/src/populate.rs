@@ -13,7 +13,7 @@ const ENROLLED_HOURS_AGO: i64 = 24 * 30;
 
 /// Why the demo's data could not be created.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PopulateError {
+pub enum PopulateError {
     /// Creating a node failed.
     #[error("node {0} could not be made")]
     Node(&'static str, #[source] ChangeError<Infallible>),
@@ -29,7 +29,7 @@ pub(crate) enum PopulateError {
 ///
 /// # Errors
 /// Fails on the first node or maintenance entry that the store refuses.
-pub(crate) async fn populate(
+pub async fn populate(
     store: &Store,
     stamp: &dyn Fn(i64) -> Stamp,
     hardware_uuid: &dyn Fn(&str) -> Option<String>,
