@@ -111,8 +111,12 @@ mod tests {
     }
 
     /// The files of `apelora-host` that write log lines, with their released targets.
-    const HOST_TARGETS: [(&str, &str); 10] = [
+    const HOST_TARGETS: [(&str, &str); 14] = [
+        ("cleanup.rs", "apelora::cleanup"),
         ("config/log_filter.rs", "apelora::logging::filter"),
+        ("outage_notifier/mod.rs", "apelora::outage_notifier"),
+        ("outage_notifier/stored.rs", "apelora::outage_notifier::stored"),
+        ("repair.rs", "apelora::repair"),
         ("sharing/agent/catch_up.rs", "apelora::sharing::agent::catch_up"),
         ("sharing/agent/chores.rs", "apelora::sharing::agent::chores"),
         ("sharing/agent/mod.rs", "apelora::sharing::agent"),
@@ -161,17 +165,16 @@ mod tests {
             let path = crates.join(package.replace('_', "-")).join("src").join(module.replace("::", "/"));
             path.is_dir() || path.with_extension("rs").is_file()
         };
+        let is_current = |target: &str| is_module(target) || HOST_TARGETS.iter().any(|(_, it)| *it == target);
         let released = std::fs::read_to_string(crates.join("../tests/data/log-targets.txt")).unwrap();
         for target in released.lines().filter(|line| !line.starts_with('#')) {
             assert!(
-                is_module(target)
-                    || HOST_TARGETS.iter().any(|(_, it)| *it == target)
-                    || FORMER_TARGETS.iter().any(|(former, _)| *former == target),
+                is_current(target) || FORMER_TARGETS.iter().any(|(former, _)| *former == target),
                 "{target}"
             );
         }
         for (former, current) in FORMER_TARGETS {
-            assert!(is_module(current), "{former} leads to {current}");
+            assert!(is_current(current), "{former} leads to {current}");
         }
     }
 }

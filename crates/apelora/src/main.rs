@@ -3,10 +3,8 @@
 //! Results go to standard output, everything else to standard error. Exit codes: 0 success, 1 refused or failed, 2
 //! wrong usage or an invalid setting. `apelora status` has exit codes of its own.
 
-mod cleanup;
 mod cli;
 mod commands;
-mod filesystem;
 #[cfg(test)]
 #[path = "../../apelora-host/src/generated_docs.rs"]
 mod generated_docs;
@@ -14,17 +12,18 @@ mod human_time;
 mod logging;
 mod long_list;
 mod node_list;
-mod outage_notifier;
 mod output;
 mod prompt;
-mod repair;
 mod system;
 mod table;
 
 use std::process::ExitCode;
 
 use apelora_host::command_error::{self, CommandError};
-use apelora_host::{account, config, file_update, galera, local, printable, sharing, signals, systemd};
+use apelora_host::{
+    account, cleanup, config, file_update, filesystem, galera, local, outage_notifier, printable, repair,
+    sharing, signals, systemd,
+};
 
 /// A page of nodes is thousands of small strings, on which the C library's allocator spends a sixth of a request.
 #[global_allocator]

@@ -23,6 +23,8 @@ use crate::local::notification_files::NotificationFile;
 use crate::system::{self, BootClock};
 use stored::Stored;
 
+const LOG: &str = "apelora::outage_notifier";
+
 /// The pause between two reads of the targets, and two checks that the database accepts writes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A database that takes longer for a read or a check counts as unavailable.
@@ -47,7 +49,7 @@ struct Target {
 }
 
 /// Notifies about outages of one server's database.
-pub(crate) struct OutageNotifier {
+pub struct OutageNotifier {
     installation: Installation,
     host: String,
     database: String,
@@ -57,7 +59,7 @@ pub(crate) struct OutageNotifier {
 
 impl OutageNotifier {
     /// Reads the local files. A copy of another database's targets is ignored.
-    pub(crate) fn load(installation: &Installation, host: &str, database: &DatabaseUrl) -> Self {
+    pub fn load(installation: &Installation, host: &str, database: &DatabaseUrl) -> Self {
         let database = database.to_string();
         let mut copy = Stored::<TargetCopy>::load(NotificationFile::Targets, installation);
         let mut memory = Stored::load(NotificationFile::Outage, installation);
@@ -70,7 +72,7 @@ impl OutageNotifier {
     /// Records that the server cannot start because of its database, and sends what is due.
     ///
     /// The server then exits. Its service manager restarts it, and the files carry the outage to the next process.
-    pub(crate) async fn start_failed(&mut self, error: &str) {
+    pub async fn start_failed(&mut self, error: &str) {
         if self.copy.value.targets.is_empty() {
             return;
         }
@@ -83,7 +85,7 @@ impl OutageNotifier {
     }
 
     /// Copies the targets and checks the database, forever.
-    pub(crate) async fn run(mut self, store: Store) {
+    pub async fn run(mut self, store: Store) {
         loop {
             let read = checked(store.targets()).await.map(|targets| self.copy_targets(&targets));
             if self.copy.value.targets.is_empty() {
@@ -156,10 +158,10 @@ impl OutageNotifier {
                 let (name, id) = (&target.name, &message.id);
                 match &result {
                     Ok(answer) => {
-                        info!(target = name, id, answer, "a database outage notification was delivered");
+                        info!(target: LOG, target = name, id, answer, "a database outage notification was delivered");
                     }
                     Err(Failure { cause, .. }) => {
-                        warn!(target = name, id, cause, "a database outage notification was not delivered");
+                        warn!(target: LOG, target = name, id, cause, "a database outage notification was not delivered");
                     }
                 }
                 (target.id, result.err().map(|failure| failure.kind))
@@ -180,7 +182,7 @@ async fn checked<T>(request: impl Future<Output = Result<T, StoreError>>) -> Res
 }
 
 /// Describes a failed database request in words that contain no secret.
-pub(crate) fn cause(error: &StoreError) -> String {
+pub fn cause(error: &StoreError) -> String {
     match error {
         StoreError::Unavailable(message) => message.outage().map_or_else(
             || NO_ANSWER.to_owned(),

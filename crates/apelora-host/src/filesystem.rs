@@ -49,7 +49,7 @@ const FUSE_NETWORK: [&str; 10] =
 ///
 /// # Errors
 /// Fails if the database file is on a network file system. The one-line message names the setting.
-pub(crate) fn check(url: &DatabaseUrl) -> Result<Option<String>, UsageError> {
+pub fn check(url: &DatabaseUrl) -> Result<Option<String>, UsageError> {
     let Some(file) = url.file() else { return Ok(None) };
     let folder = match file.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
