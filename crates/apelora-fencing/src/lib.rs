@@ -29,6 +29,7 @@ pub mod ids;
 pub mod limits;
 pub mod memory_store;
 pub mod network_lease;
+pub mod obstacle;
 pub mod proof;
 pub mod proof_kind;
 pub mod reason;

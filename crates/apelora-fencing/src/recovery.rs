@@ -1,5 +1,7 @@
 //! The stored state of one instance's restart.
 
+mod detail;
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr, VariantArray};
 
+pub use self::detail::{Problem, RestartDetail};
 use crate::ids::{Incarnation, MemberName};
 
 /// Identifies an instance in the cluster. Cloning is cheap.
@@ -97,8 +100,8 @@ pub struct RecoveryRow {
     pub step: RestartStep,
     /// How many times the current step has failed.
     pub attempts: u32,
-    /// A human-readable description of the latest result.
-    pub detail: String,
+    /// The latest result.
+    pub detail: RestartDetail,
     /// The members to which a move was or may have been requested, the latest one last.
     pub tried: Vec<MemberName>,
     /// Whether the cluster has shown the instance on another member than `member`.
@@ -126,7 +129,7 @@ impl RecoveryRow {
             start: false,
             step: RestartStep::Planned,
             attempts: 0,
-            detail: String::new(),
+            detail: RestartDetail::None,
             tried: Vec::new(),
             moved: false,
             settled: false,

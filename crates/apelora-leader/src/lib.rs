@@ -11,13 +11,10 @@ mod event_context;
 mod login_backoff;
 mod member_tracker;
 mod network_watch;
-mod outage;
 mod power_off;
 mod read_session;
 pub mod recovery;
-pub mod situation;
 mod standby;
-pub mod status_builder;
 pub mod supervisor;
 mod write_queue;
 

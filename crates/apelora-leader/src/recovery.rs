@@ -12,7 +12,6 @@
 //! Moving an instance away from an Offline member only changes the cluster's database, so it succeeds
 //! regardless of the old server's state. Most storage has no lock that would then prevent a second start.
 
-mod activity;
 mod begin;
 mod cluster_group;
 mod context;
@@ -26,31 +25,34 @@ mod reports;
 mod restart;
 
 mod start_order;
-mod status;
 mod steps;
 mod stop;
 mod stranded;
 mod takeover;
+mod view;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
+use apelora_fencing::obstacle::Obstacle;
 use apelora_fencing::recovery::{InstanceId, RecoveryRow, RestartStep, StoredRestart};
 use apelora_fencing::{BootTime, Incarnation, MemberName, Ticket};
-use apelora_status::forecast::Forecast;
 
 use self::context::{Poll, RETRY_PAUSE, RecoveryContext};
 pub use self::event::{
-    InstanceState, ListedInstance, Listing, Notification, OperationResult, RecoveryEffect, RecoveryEvent,
-    RecoveryReport, RestartKey,
+    Blocker, InstanceState, KeptRunning, ListProblem, ListedInstance, Listing, Notification, OperationResult,
+    RecoveryEffect, RecoveryEvent, RecoveryReport, RestartKey,
 };
 use self::inventory::Inventory;
-use self::old_server::{Clearance, OldServer};
+pub use self::inventory::Sighting;
+pub use self::old_server::Clearance;
+use self::old_server::OldServer;
 use self::placement::CapacityCache;
 use self::reports::Reports;
+pub use self::reports::WARNING_DELAY;
 use self::restart::Restart;
 use self::takeover::Takeover;
-use crate::supervisor::{Obstacle, Supervisor};
+pub use self::view::{InstanceView, ProofView, RecoveryView, RestartView};
+use crate::supervisor::Supervisor;
 
 /// Keeps the inventory and runs all restarts for one term as leader.
 #[derive(Clone, Debug, Default)]
@@ -106,13 +108,6 @@ impl Recovery {
         self.wake_at
     }
 
-    /// Returns the forecast for each member that runs.
-    pub fn forecasts(&self, now: BootTime, supervisor: &Supervisor) -> BTreeMap<MemberName, Forecast> {
-        supervisor.forecasts(now, self.is_restarting(supervisor), |member| {
-            (self.inventory_doubt(now, supervisor, member), self.is_room_assumed(member))
-        })
-    }
-
     /// Why the instances of `member` may not be restarted elsewhere now; `None` if they may.
     pub fn obstacle(&self, now: BootTime, supervisor: &Supervisor, member: &MemberName) -> Option<Obstacle> {
         let obstacle = supervisor.recovery_obstacle(now, member);
@@ -120,11 +115,6 @@ impl Recovery {
             Some(server) => server.with_sign_of_life(obstacle),
             None => obstacle,
         }
-    }
-
-    /// For how long the restarts of `member` have been blocked without a break.
-    pub(crate) fn blocked_for(&self, now: BootTime, member: &MemberName) -> Option<Duration> {
-        Some(now.since(self.old_servers.get(member)?.proof.as_ref()?.blocked_since?))
     }
 
     fn update_old_servers(&mut self, cx: &RecoveryContext<'_>) {

@@ -4,10 +4,8 @@ mod agents;
 mod boot;
 pub(crate) mod cut_off;
 mod dispatch;
-mod foresight;
 pub(crate) mod history;
 mod member_view;
-mod network_lease_status;
 mod outage;
 mod pass;
 mod pass_timing;
@@ -18,6 +16,7 @@ mod shutdown;
 #[cfg(feature = "simulation")]
 pub(crate) mod tests;
 mod valve_signs;
+mod view;
 mod wrong_server;
 
 use std::collections::BTreeMap;
@@ -42,7 +41,7 @@ use crate::read_session::ReadSessions;
 use crate::standby::Standby;
 use crate::write_queue::WriteQueue;
 pub use member_view::MemberView;
-pub use recovery_obstacle::Obstacle;
+pub use view::{Absence, BmcCheck};
 
 /// The supervisor's settings, apart from [`Limits`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -235,36 +234,24 @@ impl Supervisor {
         })
     }
 
-    pub(crate) fn limits(&self) -> &Limits {
+    /// The durations and limits in force.
+    pub fn limits(&self) -> &Limits {
         &self.limits
     }
 
-    pub(crate) fn settings(&self) -> &SupervisorSettings {
+    /// The settings in force.
+    pub fn settings(&self) -> &SupervisorSettings {
         &self.settings
     }
 
     /// The member list of the latest pass.
-    pub(crate) fn view(&self) -> Option<&ClusterView> {
+    pub fn view(&self) -> Option<&ClusterView> {
         self.latest.as_ref()?.view.as_ref()
     }
 
     /// The rows that the latest pass has read.
-    pub(crate) fn stored(&self) -> Option<&StoredState> {
+    pub fn stored(&self) -> Option<&StoredState> {
         self.latest.as_ref().map(|latest| &latest.stored)
-    }
-
-    /// Returns one sentence for each lockspace whose leases are unusable, or whose locks cannot be taken over.
-    pub fn storage_lease_problems(&self) -> Vec<String> {
-        // Leases are observed only together with the member list.
-        let Some(view) = self.view() else { return Vec::new() };
-        let names = view.members().iter().map(|listed| &listed.name);
-        let running: Vec<_> = names.filter(|name| self.member(name).is_up()).collect();
-        apelora_status::storage_lease::problems(
-            &self.storage_lease_watch,
-            &self.settings.storage_leases,
-            &running,
-            self.settings.take_over_locks,
-        )
     }
 
     /// Whether the next pass should probe each member directly, at its own address.

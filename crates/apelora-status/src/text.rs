@@ -3,11 +3,14 @@
 mod audit;
 mod decision;
 mod network_lease;
+mod obstacle;
 mod reason;
+mod restart;
 mod restart_plan;
 
 pub use audit::{ProofText, with_bar_refusal};
 pub use network_lease::{UnarmedText, ValveGapText};
+pub use obstacle::ObstacleText;
 pub use reason::{ReasonText, fill_in_member};
 pub use restart_plan::{StayText, instance_label};
 

@@ -2,9 +2,8 @@
 
 use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
-use apelora_fencing::recovery::{InstanceId, RecoveryRow, RestartStep};
+use apelora_fencing::recovery::{InstanceId, RecoveryRow, RestartDetail, RestartStep};
 use apelora_fencing::restart_plan::StayReason;
-use apelora_status::text::StayText as _;
 
 use super::Recovery;
 use super::context::RecoveryContext;
@@ -60,6 +59,24 @@ impl Recovery {
                 .all(|(_, restart)| restart.row.step == RestartStep::Done || restart.row.settled)
     }
 
+    /// Returns the proven-off members with an instance whose restart has yet to begin.
+    pub(super) fn awaiting_restarts<'a>(
+        &'a self,
+        supervisor: &'a Supervisor,
+    ) -> impl Iterator<Item = &'a MemberName> {
+        let proofs =
+            self.old_servers.iter().filter_map(|(member, server)| Some((member, server.proof.as_ref()?)));
+        let waiting = proofs.filter(move |(member, proof)| {
+            self.inventory.on_member(member).any(|(id, _)| {
+                !self
+                    .restarts_of(id)
+                    .any(|(key, _)| key.member == **member && key.incarnation == proof.row.incarnation)
+                    && !self.is_parked(supervisor, member, id)
+            })
+        });
+        waiting.map(|(member, _)| member)
+    }
+
     fn begin(&mut self, cx: &RecoveryContext<'_>, key: RestartKey) {
         if self.restarts.get(&key).is_some_and(|restart| !restart.row.step.is_failure()) {
             return;
@@ -87,17 +104,17 @@ impl Recovery {
                 if other_key.member != key.member {
                     other.confirm_move(cx.now);
                 }
-                let detail = format!(
-                    "{}, where it was moved to, failed too; its restart goes on from there",
-                    key.member
-                );
-                other.end(cx.now, RestartStep::GaveUp, detail);
+                other.end(cx.now, RestartStep::GaveUp, RestartDetail::TargetFailed(key.member.clone()));
             }
         }
         match self.should_start(&key.instance) {
             Some(start) => restart.row.start = start,
             None => {
-                restart.end(cx.now, RestartStep::Stays, StayReason::UnknownSettings.sentence().to_owned());
+                restart.end(
+                    cx.now,
+                    RestartStep::Stays,
+                    RestartDetail::NoTarget(StayReason::UnknownSettings, None),
+                );
             }
         }
         self.restarts.insert(key, restart);

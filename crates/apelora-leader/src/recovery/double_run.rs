@@ -3,8 +3,6 @@
 //! The finding is stored, and lasts until the member has booted or is proven off, or a person dismisses it. No
 //! instance is stopped, because only a person can tell which copy has the right data.
 
-use std::time::Duration;
-
 use apelora_fencing::recovery::{InstanceId, RestartStep};
 use apelora_fencing::stored_rows::{DoubleRun, MemberRow};
 use apelora_fencing::write::Write;
@@ -12,7 +10,7 @@ use apelora_fencing::{BootTime, Incarnation, MemberName};
 
 use super::Recovery;
 use super::context::{RETRY_PAUSE, RecoveryContext};
-use super::event::RecoveryReport;
+use super::event::{KeptRunning, RecoveryReport};
 use super::old_server::{OldServer, READING_LIFETIME, can_tell_uptime};
 
 impl Recovery {
@@ -112,16 +110,10 @@ fn warn(
 ) -> DoubleRun {
     let names = instances.iter().map(InstanceId::to_string).collect();
     if !std::mem::replace(&mut server.has_warned, true) {
-        let reason = match server.uptime {
-            Some(read) => kept_running(read.uptime, read.requested_at.since(off_at)),
-            None => "it does not say whether it was restarted meanwhile".to_owned(),
-        };
-        cx.report(RecoveryReport::MayRunTwice { member: member.clone(), instances, reason });
+        let kept_running = server
+            .uptime
+            .map(|read| KeptRunning { uptime: read.uptime, off_ago: read.requested_at.since(off_at) });
+        cx.report(RecoveryReport::MayRunTwice { member: member.clone(), instances, kept_running });
     }
     DoubleRun { instances: names, has_kept_running: server.uptime.is_some(), since: cx.now.since(off_at) }
-}
-
-fn kept_running(uptime: Duration, off_ago: Duration) -> String {
-    let (uptime, off_ago) = (uptime.as_secs(), off_ago.as_secs());
-    format!("it has been up for {uptime} s, longer than it was said to be off ({off_ago} s ago)")
 }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::recovery::{InstanceId, RecoveryRow, StoredRestart};
+use apelora_fencing::obstacle::Obstacle;
+use apelora_fencing::recovery::{InstanceId, Problem, RecoveryRow, StoredRestart};
 use apelora_fencing::restart_plan::{Capacity, Instance};
 use apelora_fencing::write::{LockTakeover, Write};
 use apelora_fencing::{Incarnation, MemberName, Ticket};
@@ -187,7 +188,7 @@ pub enum RecoveryReport {
     /// An instance has arrived on this member.
     Moved(InstanceId, MemberName),
     /// An instance does not run for this reason. Each reason is reported once.
-    Problem(InstanceId, String),
+    Problem(InstanceId, Problem),
     /// A restart has ended.
     Ended {
         /// The restart's final state.
@@ -201,8 +202,8 @@ pub enum RecoveryReport {
         member: MemberName,
         /// The number of waiting restarts.
         instances: usize,
-        /// Why they wait, as part of a sentence.
-        reason: String,
+        /// Why they wait.
+        reason: Blocker,
     },
     /// sanlock has answered [`RecoveryEffect::DeclareDead`].
     TakeoverEnded(LockTakeover),
@@ -214,11 +215,47 @@ pub enum RecoveryReport {
         member: MemberName,
         /// The instances that were taken from it.
         instances: Vec<InstanceId>,
-        /// Why the member may not have rebooted, as part of a sentence.
-        reason: String,
+        /// What shows that the member has not rebooted; `None` if its uptime is unreadable.
+        kept_running: Option<KeptRunning>,
     },
     /// Some or all instances have been unreadable for a while, for this reason.
-    InstancesUnreadable(String),
+    InstancesUnreadable(ListProblem),
     /// All instances are readable again.
     InstancesReadable,
+}
+
+/// Why all restarts of a member wait.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Blocker {
+    /// The worker is in a dry run.
+    DryRun,
+    /// The member's proof does not allow restarts now.
+    Obstacle(Obstacle),
+    /// The member is coming back, and has not reported its uptime yet.
+    AwaitsBoot,
+}
+
+/// An uptime that contradicts a proof.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeptRunning {
+    /// The member's uptime.
+    pub uptime: Duration,
+    /// How long before that reading the member counted as off.
+    pub off_ago: Duration,
+}
+
+/// Why the instance list is missing or incomplete.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ListProblem {
+    /// An error message from the cluster or from the worker's client.
+    Reported(String),
+    /// A member that is online does not list the settings of an instance.
+    NoSettings {
+        /// The member.
+        member: MemberName,
+        /// The instance.
+        instance: InstanceId,
+        /// Why the settings are unreadable.
+        error: Arc<str>,
+    },
 }

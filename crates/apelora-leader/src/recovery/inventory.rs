@@ -9,13 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::ClusterView;
-use apelora_fencing::recovery::InstanceId;
+use apelora_fencing::recovery::{InstanceId, Problem};
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::wait::Wait;
 use apelora_fencing::{BootTime, MemberName, Ticket};
 
 use super::context::{Poll, RETRY_PAUSE, RecoveryContext};
-use super::event::{InstanceState, ListedInstance, Listing, Notification, RecoveryEffect, RecoveryReport};
+use super::event::{
+    InstanceState, ListProblem, ListedInstance, Listing, Notification, RecoveryEffect, RecoveryReport,
+};
 use super::stop::{Stop, StopCause};
 
 /// The pause between two lists. A change is in the inventory at most this long, plus two lists, after it.
@@ -35,13 +37,15 @@ const SIGHTING_LIFETIME: Duration = Duration::from_secs(2);
 
 /// The latest answer of the cluster about one instance.
 #[derive(Clone, Debug)]
-pub(super) struct Sighting {
-    pub(super) member: MemberName,
-    pub(super) state: InstanceState,
-    /// Whether it has been listed as running for under [`CLEANUP_TIME`].
-    pub(super) may_be_cleanup: bool,
+pub struct Sighting {
+    /// The member that the cluster assigns it to.
+    pub member: MemberName,
+    /// Whether it runs there.
+    pub state: InstanceState,
+    /// Whether it has been listed as running for under `CLEANUP_TIME`.
+    pub may_be_cleanup: bool,
     /// Why the answer had no settings, and since when they have been missing.
-    pub(super) problem: Option<(Arc<str>, BootTime)>,
+    pub problem: Option<(Arc<str>, BootTime)>,
     /// The request that this answers.
     pub(super) ticket: Ticket,
     pub(super) requested_at: BootTime,
@@ -234,15 +238,16 @@ impl Inventory {
     }
 
     /// Returns why the latest list did not show the instance, if it failed or has an entry without a name.
-    pub(super) fn why_not_listed(&self, id: &InstanceId) -> Option<&str> {
+    pub(super) fn why_not_listed(&self, id: &InstanceId) -> Option<Problem> {
         let is_left_out = || {
             self.entries
                 .get(id)
                 .is_some_and(|entry| entry.sighting.as_ref().map(|seen| seen.ticket) < self.listed)
         };
         self.failure
-            .as_deref()
-            .or_else(|| is_left_out().then_some("its entry in the cluster's list cannot be read"))
+            .clone()
+            .map(Problem::Reported)
+            .or_else(|| is_left_out().then_some(Problem::EntryUnreadable))
     }
 
     pub(super) fn on_member<'a>(
@@ -331,7 +336,7 @@ impl Inventory {
                 let is_older =
                     |entry: &&mut Entry| entry.sighting.as_ref().is_some_and(|seen| seen.ticket < ticket);
                 self.entries.values_mut().filter(is_older).for_each(|entry| entry.has_missed_a_list = true);
-                Some(problem)
+                Some(ListProblem::Reported(problem))
             }
         };
         let Some(problem) = problem else {
@@ -352,8 +357,8 @@ impl Inventory {
         cx: &RecoveryContext<'_>,
         request: (Ticket, BootTime),
         listing: Listing,
-    ) -> Option<String> {
-        let mut problem = listing.unnamed.first().cloned();
+    ) -> Option<ListProblem> {
+        let mut problem = listing.unnamed.first().cloned().map(ListProblem::Reported);
         self.listed_at = Some(cx.now);
         if self.listed.replace(request.0).is_none() {
             // Earlier leaders may have stored an instance under two members.
@@ -365,9 +370,11 @@ impl Inventory {
             if let (None, Err(reason)) = (&problem, &listed.settings)
                 && cx.supervisor.member(&listed.member).is_up()
             {
-                let ListedInstance { id, member, .. } = &listed;
-                problem =
-                    Some(format!("{member} is Online but does not list the settings of {id} ({reason})"));
+                problem = Some(ListProblem::NoSettings {
+                    member: listed.member.clone(),
+                    instance: listed.id.clone(),
+                    error: Arc::clone(reason),
+                });
             }
             self.record(cx, request, listed);
         }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::ListedStatus;
+use apelora_fencing::obstacle::Obstacle;
 use apelora_fencing::proof_kind::Recheck;
 use apelora_fencing::stored_rows::{Boot, ProofRow};
 use apelora_fencing::write::Write;
@@ -15,7 +16,7 @@ use apelora_fencing::{BootTime, Incarnation, MemberName, Ticket};
 
 use super::context::{Poll, RETRY_PAUSE, RecoveryContext};
 use super::event::RecoveryEffect;
-use crate::supervisor::{MemberView, Obstacle, Supervisor};
+use crate::supervisor::{MemberView, Supervisor};
 
 /// The time between two probes while restarts rely on the member being off.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,7 +50,7 @@ const UPTIME_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Whether a restart may go on, as far as one old server is concerned.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Clearance {
+pub enum Clearance {
     /// The instance does not run on the server.
     Clear,
     /// The server is proven off, and a probe or a write must end first.
@@ -64,7 +65,7 @@ pub(super) enum Clearance {
 
 impl Clearance {
     /// Whether nothing suggests that the instance runs on the server.
-    pub(super) const fn is_safe(&self) -> bool {
+    pub const fn is_safe(&self) -> bool {
         matches!(self, Self::Clear | Self::Checking)
     }
 }

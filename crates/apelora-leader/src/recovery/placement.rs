@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::{ClusterView, ListedStatus};
-use apelora_fencing::recovery::RestartStep;
+use apelora_fencing::recovery::{Problem, RestartDetail, RestartStep};
 use apelora_fencing::restart_plan::{
     Capacity, GroupRule, Instance, Request, RestartPlan, StayReason, Targets, volume_groups,
 };
 use apelora_fencing::{BootTime, MemberName};
-use apelora_status::text::StayText as _;
 
 use super::Recovery;
 use super::context::{Poll, RETRY_PAUSE, RecoveryContext};
@@ -66,6 +65,10 @@ impl CapacityCache {
         self.latest = result.ok().map(|capacity| (requested_at, capacity)).or(self.latest.take());
     }
 
+    pub(super) fn latest(&self) -> Option<&Capacity> {
+        self.latest.as_ref().map(|(_, capacity)| capacity)
+    }
+
     /// When the latest reading was requested.
     pub(super) fn read_at(&self) -> Option<BootTime> {
         self.latest.as_ref().map(|(at, _)| *at)
@@ -85,18 +88,6 @@ impl CapacityCache {
 }
 
 impl Recovery {
-    /// The latest reading of what the members can take.
-    pub(crate) fn capacity(&self) -> Option<&Capacity> {
-        self.capacity.latest.as_ref().map(|(_, capacity)| capacity)
-    }
-
-    /// Whether the plans assume that `member` has room, because its free memory is unknown.
-    pub(crate) fn is_room_assumed(&self, member: &MemberName) -> bool {
-        let mut members = self.capacity.latest.iter().flat_map(|(_, capacity)| &capacity.members);
-        members
-            .any(|capacity| capacity.member == *member && !capacity.in_maintenance && capacity.free.is_none())
-    }
-
     /// Returns the members of `view` that can take the instances of `failed`; `None` before the capacity was read.
     ///
     /// Memory is booked for instances that were started after the reading, or are about to start. The
@@ -279,7 +270,7 @@ impl Recovery {
         let reason = match plan {
             RestartPlan::Restart(target) | RestartPlan::Move(target) => {
                 if restart.row.target.is_none() {
-                    restart.row.detail.clear();
+                    restart.row.detail = RestartDetail::None;
                 }
                 return restart.retarget(Some(target));
             }
@@ -294,17 +285,11 @@ impl Recovery {
         };
         restart.retarget(None);
         if !reason.is_temporary() {
-            return restart.end(cx.now, RestartStep::Stays, reason.sentence().to_owned());
+            return restart.end(cx.now, RestartStep::Stays, RestartDetail::NoTarget(reason, None));
         }
         let refusal = restart.refusals.iter().rfind(|(member, _)| restart.avoids(cx.now, member));
-        restart.row.detail = match refusal {
-            Some((member, refusal)) => format!(
-                "{} {member} refused it: {}.",
-                reason.sentence(),
-                refusal.problem.trim_end_matches('.')
-            ),
-            None => reason.sentence().to_owned(),
-        };
-        restart.report_problem(cx, reason.sentence());
+        let refusal = refusal.map(|(member, refusal)| (member.clone(), refusal.problem.clone()));
+        restart.row.detail = RestartDetail::NoTarget(reason, refusal);
+        restart.report_problem(cx, &Problem::Stays(reason));
     }
 }

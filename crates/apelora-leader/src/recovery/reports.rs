@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use apelora_fencing::obstacle::Obstacle;
 use apelora_fencing::recovery::{RecoveryRow, RestartStep};
 use apelora_fencing::{BootTime, Incarnation, MemberName};
 
 use super::Recovery;
 use super::context::RecoveryContext;
-use super::event::{RecoveryReport, RestartKey};
+use super::event::{Blocker, RecoveryReport, RestartKey};
 use super::old_server::Clearance;
-use crate::supervisor::Obstacle;
 
 /// How long restarts may be blocked before a warning is sent.
-pub(super) const WARNING_DELAY: Duration = Duration::from_secs(60);
+pub const WARNING_DELAY: Duration = Duration::from_secs(60);
 /// Replaces [`WARNING_DELAY`] if the wrong server may have been switched off.
 const URGENT_WARNING_DELAY: Duration = Duration::from_secs(10);
 
@@ -24,7 +24,7 @@ type Failure = (MemberName, Incarnation);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reports {
     /// Since when the restarts of a member have been blocked, and the reasons that were reported.
-    blocked: BTreeMap<MemberName, (BootTime, BTreeSet<String>)>,
+    blocked: BTreeMap<MemberName, (BootTime, BTreeSet<Blocker>)>,
     /// The failures whose summary is sent once all their restarts have ended.
     unfinished: BTreeSet<Failure>,
 }
@@ -85,9 +85,9 @@ impl Recovery {
                 continue;
             }
             let reason = match clearance {
-                _ if cx.supervisor.is_dry_run() => "the worker is in a dry run and changes nothing".to_owned(),
-                Clearance::Blocked(obstacle) => obstacle.clause(member),
-                _ => "it is coming back; what was moved already starts once its uptime shows a boot after the move".to_owned(),
+                _ if cx.supervisor.is_dry_run() => Blocker::DryRun,
+                Clearance::Blocked(obstacle) => Blocker::Obstacle(obstacle),
+                _ => Blocker::AwaitsBoot,
             };
             if reported.insert(reason.clone()) {
                 cx.report(RecoveryReport::Blocked { member: member.clone(), instances, reason });

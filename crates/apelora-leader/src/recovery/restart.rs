@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use apelora_fencing::recovery::{InstanceId, RecoveryRow, RestartStep, StoredRestart};
+use apelora_fencing::recovery::{
+    InstanceId, Problem, RecoveryRow, RestartDetail, RestartStep, StoredRestart,
+};
 use apelora_fencing::restart_plan::StayReason;
 use apelora_fencing::{BootTime, MemberName, Ticket};
-use apelora_status::text::StayText as _;
-use apelora_status::time::format_duration;
 
 use super::context::{RETRY_PAUSE, RecoveryContext};
 use super::event::{InstanceState, OperationResult, RecoveryReport};
@@ -47,7 +47,7 @@ pub(super) enum Pending {
 /// Why a member gets no further attempt for now.
 #[derive(Clone, Debug)]
 pub(super) struct Refusal {
-    pub(super) problem: String,
+    pub(super) problem: Problem,
     /// When the member may be asked again; `None` if never, because it failed to start the instance.
     pub(super) until: Option<BootTime>,
     count: u32,
@@ -98,7 +98,7 @@ pub(super) struct Restart {
     /// Since when requests have failed without an attempt, and whether that was reported.
     unreadable: Option<(BootTime, bool)>,
     /// The problems that were already reported.
-    reported: BTreeSet<String>,
+    reported: BTreeSet<Problem>,
 }
 
 impl Restart {
@@ -195,11 +195,11 @@ impl Restart {
     pub(super) fn enter(&mut self, step: RestartStep) {
         if std::mem::replace(&mut self.row.step, step) != step {
             self.row.attempts = 0;
-            self.row.detail.clear();
+            self.row.detail = RestartDetail::None;
         }
     }
 
-    pub(super) fn end(&mut self, now: BootTime, step: RestartStep, detail: String) {
+    pub(super) fn end(&mut self, now: BootTime, step: RestartStep, detail: RestartDetail) {
         (self.row.step, self.row.detail, self.ended_at) = (step, detail, now);
         // No answer will confirm it any more, so nothing may wait for one.
         self.is_reported_done = false;
@@ -220,7 +220,7 @@ impl Restart {
     /// Records that the cluster could not be asked. This does not count as a failed move or start.
     ///
     /// The problem is reported if it lasts. Each outage is reported once, even if its text changes.
-    pub(super) fn on_unreadable(&mut self, cx: &mut RecoveryContext<'_>, problem: &str) {
+    pub(super) fn on_unreadable(&mut self, cx: &mut RecoveryContext<'_>, problem: &Problem) {
         self.note_trouble(cx.now, problem);
         let (since, is_reported) = self.unreadable.get_or_insert((cx.now, false));
         if cx.now.since(*since) >= UNREADABLE_WARNING_DELAY && !std::mem::replace(is_reported, true) {
@@ -229,26 +229,24 @@ impl Restart {
     }
 
     /// Records a problem in the row.
-    pub(super) fn note_trouble(&mut self, now: BootTime, problem: &str) {
+    pub(super) fn note_trouble(&mut self, now: BootTime, problem: &Problem) {
         self.trouble_since.get_or_insert(now);
-        problem.clone_into(&mut self.row.detail);
+        self.row.detail = RestartDetail::Problem(problem.clone());
     }
 
     /// Forgets the problems of a restart that is ready to start, unless starts have failed before.
     pub(super) fn clear_trouble(&mut self) {
         if self.failed_for.is_zero() {
             self.trouble_since = None;
-            self.row.detail.clear();
+            self.row.detail = RestartDetail::None;
         }
     }
 
     /// Tells operators of a problem, unless they know it already.
-    pub(super) fn report_problem(&mut self, cx: &mut RecoveryContext<'_>, problem: &str) {
-        let problem = problem.trim_end_matches('.');
-        if !self.reported.contains(problem) {
-            self.reported.insert(problem.to_owned());
+    pub(super) fn report_problem(&mut self, cx: &mut RecoveryContext<'_>, problem: &Problem) {
+        if self.reported.insert(problem.clone()) {
             let id = InstanceId::new(&self.row.project, &self.row.instance);
-            cx.report(RecoveryReport::Problem(id, problem.to_owned()));
+            cx.report(RecoveryReport::Problem(id, problem.clone()));
         }
     }
 
@@ -261,21 +259,13 @@ impl Restart {
         let is_at_old_server = *member == self.row.member;
         if is_at_old_server && self.row.moved {
             self.row.settled = true;
-            return self.end(
-                cx.now,
-                RestartStep::GaveUp,
-                format!("somebody moved it back to {member}; it is left to them"),
-            );
+            return self.end(cx.now, RestartStep::GaveUp, RestartDetail::MovedBack(member.clone()));
         }
         let is_at_target = self.row.target.as_ref() == Some(member);
         if !is_at_old_server {
             self.confirm_move(cx.now);
             if !is_at_target && !self.row.tried.contains(member) {
-                return self.end(
-                    cx.now,
-                    RestartStep::GaveUp,
-                    format!("somebody moved it to {member}; it is left to them"),
-                );
+                return self.end(cx.now, RestartStep::GaveUp, RestartDetail::MovedByOperator(member.clone()));
             }
         }
         let is_running = *state == InstanceState::Running;
@@ -294,11 +284,7 @@ impl Restart {
                 self.enter(RestartStep::Planned);
                 self.is_reported_done = false;
             } else if std::mem::take(&mut self.is_reported_done) {
-                self.on_failure(
-                    cx,
-                    "the cluster says that it was moved, but its location did not change",
-                    false,
-                );
+                self.on_failure(cx, &Problem::NotMoved, false);
             }
             return;
         }
@@ -315,23 +301,21 @@ impl Restart {
 
     fn on_start_without_effect(&mut self, cx: &mut RecoveryContext<'_>) {
         self.starts_without_effect += 1;
-        self.on_failure(cx, "the cluster says that it was started, but it does not run", false);
+        self.on_failure(cx, &Problem::NotRunning, false);
         if self.starts_without_effect >= MAX_STARTS_WITHOUT_EFFECT {
-            let detail = format!(
-                "it was started {MAX_STARTS_WITHOUT_EFFECT} times, and did not run afterwards: look at its own log"
-            );
+            let detail = RestartDetail::StartsWithoutEffect(MAX_STARTS_WITHOUT_EFFECT);
             self.end(cx.now, RestartStep::GaveUp, detail);
         }
     }
 
     /// Describes a successful restart for the audit trail. If earlier attempts failed, mentions the last
     /// failure.
-    fn success_detail(&self, target: &MemberName) -> String {
+    fn success_detail(&self, target: &MemberName) -> RestartDetail {
         let RecoveryRow { step, attempts, detail, .. } = &self.row;
         if *step != RestartStep::Starting || *attempts == 0 {
-            return format!("runs on {target}");
+            return RestartDetail::Runs(target.clone(), None);
         }
-        format!("runs on {target}; starts that failed before: {attempts}, the last one with: {detail}")
+        RestartDetail::Runs(target.clone(), Some((*attempts, Box::new(detail.clone()))))
     }
 
     /// Handles the result of a move or a start.
@@ -346,35 +330,35 @@ impl Restart {
         match result {
             OperationResult::Succeeded => self.is_reported_done = true,
             OperationResult::NotSent(problem) => {
-                self.on_unreadable(cx, &problem);
+                self.on_unreadable(cx, &Problem::Reported(problem));
                 self.operation_from = cx.now + RETRY_PAUSE;
             }
             OperationResult::HasBackups if !self.row.moved => {
                 self.row.target = None;
-                self.end(cx.now, RestartStep::Stays, StayReason::Backups.sentence().to_owned());
+                self.end(cx.now, RestartStep::Stays, RestartDetail::NoTarget(StayReason::Backups, None));
             }
-            OperationResult::HasBackups => self.on_refusal(cx, StayReason::Backups.sentence()),
-            OperationResult::Refused(problem) if is_move => self.on_refusal(cx, &problem),
-            OperationResult::Locked(problem) => self.on_failure(cx, &problem, true),
+            OperationResult::HasBackups => self.on_refusal(cx, &Problem::Stays(StayReason::Backups)),
+            OperationResult::Refused(problem) if is_move => self.on_refusal(cx, &Problem::Reported(problem)),
+            OperationResult::Locked(problem) => self.on_failure(cx, &Problem::Reported(problem), true),
             OperationResult::Refused(problem) | OperationResult::Failed(problem) => {
-                self.on_failure(cx, &problem, false);
+                self.on_failure(cx, &Problem::Reported(problem), false);
             }
             OperationResult::Unknown(problem) => {
                 let until =
                     if is_move { &mut self.move_pending_until } else { &mut self.start_pending_until };
                 *until = cx.now + UNKNOWN_RESULT_TIME;
-                self.on_failure(cx, &problem, false);
+                self.on_failure(cx, &Problem::Reported(problem), false);
             }
         }
     }
 
-    fn on_refusal(&mut self, cx: &mut RecoveryContext<'_>, problem: &str) {
+    fn on_refusal(&mut self, cx: &mut RecoveryContext<'_>, problem: &Problem) {
         self.failure_count = ATTEMPTS_PER_TARGET;
         self.on_failure(cx, problem, false);
     }
 
     /// Counts a failed attempt. Marks the target for replacement once it has failed often or long enough.
-    fn on_failure(&mut self, cx: &mut RecoveryContext<'_>, problem: &str, is_locked: bool) {
+    fn on_failure(&mut self, cx: &mut RecoveryContext<'_>, problem: &Problem, is_locked: bool) {
         self.row.attempts += 1;
         self.note_trouble(cx.now, problem);
         self.report_problem(cx, problem);
@@ -389,12 +373,12 @@ impl Restart {
         {
             let count = self.refusals.get(&target).map_or(0, |earlier| earlier.count + 1);
             let until = (!is_start).then(|| cx.now + REFUSAL_TIME * 2_u32.pow(count.min(MAX_DOUBLINGS)));
-            self.refusals.insert(target, Refusal { problem: problem.to_owned(), until, count });
+            self.refusals.insert(target, Refusal { problem: problem.clone(), until, count });
         }
         if is_start {
             self.failed_for += pause;
             if self.failed_for >= START_TIME {
-                let detail = format!("its starts failed for {}: {problem}", format_duration(START_TIME));
+                let detail = RestartDetail::StartsFailed(START_TIME, problem.clone());
                 self.end(cx.now, RestartStep::GaveUp, detail);
             }
         }
@@ -403,18 +387,17 @@ impl Restart {
     /// Ends the restart because the old server is back or its proof was withdrawn.
     ///
     /// `seen_at` is when the cluster was last asked where the instance is. A lost move may take effect after that.
-    pub(super) fn end_without_proof(&mut self, now: BootTime, seen_at: BootTime) {
+    pub(super) fn end_without_proof(
+        &mut self,
+        now: BootTime,
+        seen_at: BootTime,
+        missing_group: Option<String>,
+    ) {
         let RecoveryRow { member, moved, tried, .. } = &self.row;
         let target = tried.last().filter(|_| *moved || seen_at < self.move_pending_until);
-        let detail = match target {
-            None => {
-                format!("{member} is not proven off any more; it was not moved and starts there by itself")
-            }
-            Some(target) => format!(
-                "{member} is not proven off any more; it was, or may have been, moved to {target} and may still run on \
-                 {member}: rule that out before you start it"
-            ),
-        };
+        let missing_group = if *moved { missing_group } else { None };
+        let detail =
+            RestartDetail::ProofLost { member: member.clone(), target: target.cloned(), missing_group };
         self.row.settled = target.is_none();
         self.end(now, RestartStep::ProofLost, detail);
     }

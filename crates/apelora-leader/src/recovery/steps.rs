@@ -1,7 +1,7 @@
 //! Takes the next step of each restart that may go on: a write, a lookup, a move or a start.
 
 use apelora_fencing::MemberName;
-use apelora_fencing::recovery::{InstanceId, RestartStep};
+use apelora_fencing::recovery::{InstanceId, Problem, RestartDetail, RestartStep};
 
 use super::Recovery;
 use super::context::{RETRY_PAUSE, RecoveryContext};
@@ -50,10 +50,7 @@ impl Recovery {
             let may_run = sighting.is_some_and(|seen| seen.may_be_cleanup && seen.member != key.member);
             if is_lost && !may_run && (is_current || restart.row.moved || restart.row.tried.is_empty()) {
                 let seen_at = sighting.map(|sighting| sighting.requested_at);
-                restart.end_without_proof(cx.now, seen_at.unwrap_or_default());
-                if let Some(group) = missing_group.filter(|_| restart.row.moved) {
-                    restart.row.detail += &format!("; see that its volatile.cluster.group is still {group}");
-                }
+                restart.end_without_proof(cx.now, seen_at.unwrap_or_default(), missing_group);
             }
         }
     }
@@ -87,22 +84,15 @@ impl Recovery {
         let stays_stopped = !restart.row.start && (is_forbidden || sighting.problem.is_none());
         restart.observe(cx, sighting);
         if restart.row.step == RestartStep::Moved && is_volume_left_behind {
-            let old = &key.member;
-            let detail = format!(
-                "it shares a volume with an instance that was not moved, so neither can start: once {old} is \
-                 back, move it there and start what should run"
-            );
+            let detail = RestartDetail::VolumeLeftBehind(key.member.clone());
             // A stopped instance blocks the other one too, so this is a failure even if it need not run.
             restart.end(cx.now, RestartStep::GaveUp, detail);
         } else if restart.row.step == RestartStep::Moved && stays_stopped && !is_volume_split && !lacks_group
         {
             let has_run = self.inventory.settings(&key.instance).is_some_and(|settings| settings.was_running);
             let detail = match has_run {
-                true => format!(
-                    "is left stopped on {}, because its settings forbid an automatic start",
-                    sighting.member
-                ),
-                false => format!("is on {}, left stopped, as configured", sighting.member),
+                true => RestartDetail::StartForbidden(sighting.member.clone()),
+                false => RestartDetail::LeftStopped(sighting.member.clone()),
             };
             restart.end(cx.now, RestartStep::Done, detail);
         }
@@ -152,14 +142,10 @@ impl Recovery {
         {
             let reason = match (state, cx.supervisor.member(member).is_up()) {
                 (Clearance::Blocked(obstacle), _) => {
-                    format!("It may still run on {member}: {}.", obstacle.clause(member))
+                    Problem::OldServerBlocked(member.clone(), obstacle.clone())
                 }
-                (_, true) => {
-                    format!("It may still run on {member}, which has shown no boot since it was moved away.")
-                }
-                (_, false) => {
-                    format!("It may still run on {member}, which is neither Online nor proven off.")
-                }
+                (_, true) => Problem::OldServerNotRebooted(member.clone()),
+                (_, false) => Problem::OldServerNotFenced(member.clone()),
             };
             restart.note_trouble(cx.now, &reason);
             restart.report_problem(cx, &reason);
@@ -260,14 +246,11 @@ impl Recovery {
             }
             Next::Start => restart.enter(RestartStep::Starting),
             Next::AwaitPartner(partner) => {
-                restart.note_trouble(
-                    cx.now,
-                    &format!("it shares a volume with {partner}, which has not moved yet"),
-                );
+                restart.note_trouble(cx.now, &Problem::AwaitsPartner(partner.clone()));
             }
             Next::AwaitTurn => restart.clear_trouble(),
             Next::Locate => match self.inventory.why_not_listed(&key.instance) {
-                Some(problem) if !restart.row.moved => restart.on_unreadable(cx, problem),
+                Some(problem) if !restart.row.moved => restart.on_unreadable(cx, &problem),
                 _ => {}
             },
             Next::Wait | Next::WriteGroup(_) => {}
@@ -330,10 +313,10 @@ impl Recovery {
             // An instance counts as deleted only if the list lacks it too.
             Ok(None) if self.inventory.lacks(&key.instance) => {
                 restart.row.settled = true;
-                restart.end(cx.now, RestartStep::GaveUp, "it was deleted".to_owned());
+                restart.end(cx.now, RestartStep::GaveUp, RestartDetail::Deleted);
             }
             Ok(None) => {}
-            Err(problem) => restart.on_unreadable(cx, &problem),
+            Err(problem) => restart.on_unreadable(cx, &Problem::Reported(problem)),
         }
         restart.locate_from = cx.now + RETRY_PAUSE;
     }
@@ -359,22 +342,21 @@ fn objection(
     restart: &Restart,
     sighting: &Sighting,
     next: &Next,
-) -> Option<String> {
+) -> Option<Problem> {
     let Sighting { member, state, .. } = sighting;
     let is_stopped = *state == InstanceState::Stopped;
     let is_allowed = match next {
         Next::Move(_) if *member == restart.row.member => {
-            return (*state == InstanceState::Running)
-                .then(|| format!("it runs on {member}, which may be back"));
+            return (*state == InstanceState::Running).then(|| Problem::RunsOnOldServer(member.clone()));
         }
         // An earlier target has no proof, so it must say itself that the instance is stopped.
         Next::Move(_) => is_stopped && cx.supervisor.member(member).is_up(),
         Next::WriteGroup(_) | Next::Start => is_stopped,
         Next::AwaitTurn if !restart.row.start => {
             let (problem, _) = sighting.problem.as_ref()?;
-            return Some(format!("it is unknown whether it ran before the failure ({problem})"));
+            return Some(Problem::LastStateUnknown(problem.clone()));
         }
         _ => true,
     };
-    (!is_allowed).then(|| format!("{member} does not say whether it runs"))
+    (!is_allowed).then(|| Problem::StateUnknown(member.clone()))
 }

@@ -144,6 +144,17 @@ impl Supervisor {
         self.follow_proofs(now);
     }
 
+    /// Records when each silent agent stopped answering, and what it last reported.
+    fn remember_silent_agents(&mut self, began: BootTime, round: &Round) {
+        for (name, report) in round.members() {
+            if let Some(tracked) = self.tracker.members.get_mut(&MemberName::from(name)) {
+                let since = tracked.agent_silent_since.unwrap_or(began);
+                tracked.agent_silent_since = report.is_none().then_some(since);
+                tracked.last_valve = report.map(|report| report.valve).or(tracked.last_valve);
+            }
+        }
+    }
+
     /// Applies the addresses of a new member list to the latest round.
     pub(super) fn unseat_replaced_members(&mut self) {
         let Some((_, Some(round))) = &mut self.agents.latest else { return };

@@ -1,124 +1,16 @@
-//! Decides whether the instances of a member may be restarted elsewhere, and explains why not.
-
-use std::fmt;
+//! Decides whether the instances of a member may be restarted elsewhere.
 
 use apelora_fencing::bmc_map::MapState;
 use apelora_fencing::cluster_view::{ClusterView, Healing, ListedMember, ListedStatus};
+use apelora_fencing::obstacle::Obstacle;
 use apelora_fencing::proof_kind::{NetworkLeaseRule, Recheck};
 use apelora_fencing::stored_rows::{MemberRow, ProofRow};
 use apelora_fencing::{BootTime, MemberName};
 use apelora_lease::Standing;
-use apelora_status::foreign_text::shell_quote;
-use strum::IntoStaticStr;
 
 use crate::member_tracker::TrackedMember;
 use crate::supervisor::wrong_server::Suspicion;
 use crate::supervisor::{LatestPass, Supervisor};
-
-/// Why instances of a member may not be restarted elsewhere now.
-#[derive(Clone, Debug, PartialEq, Eq, IntoStaticStr)]
-#[strum(serialize_all = "snake_case")]
-pub enum Obstacle {
-    /// This worker does not lead, or has not finished a pass yet.
-    NotLeading,
-    /// The member is not proven off, or not any more.
-    NotProven,
-    /// The member list is too old or unreadable.
-    Unreadable,
-    /// The cluster does not list the member any more.
-    NotListed,
-    /// The member's status in the cluster does not show that it is dead.
-    Listed(ListedStatus),
-    /// The member may have been up again since it was proven off.
-    ///
-    /// No leader observed the member continuously, and its heartbeat times do not rule out that it was up.
-    NotWatched,
-    /// The cluster's own automatic healing is enabled, or is not known to be disabled.
-    Healing(Healing),
-    /// A BMC must be read again to confirm the proof: the member's, or that of another silent member.
-    NotReadAgain,
-    /// The member's BMC must be read again to confirm the proof, but the BMC map is invalid.
-    InvalidMap,
-    /// The named member fell silent right after the power-off, so the wrong server may have been switched
-    /// off.
-    FellSilent(MemberName),
-    /// The given member is also silent, and the two members' BMCs may be swapped in the BMC map.
-    MayBeSwapped(MemberName),
-    /// The member's network lease has not ended yet.
-    NetworkLease,
-    /// The member was proven cut off, but no majority confirms that now.
-    BarUnconfirmed,
-    /// The member is only cut off, and a closed valve may not stop the instance.
-    BypassesValve,
-    /// The member still holds a storage lease.
-    StorageLease,
-    /// The member still answers requests sent directly to its address.
-    Answers,
-    /// The member answered a direct request after it was proven off, but has since stopped answering.
-    WasAlive,
-}
-
-/// Formats the obstacle and its remedy as part of a sentence.
-impl fmt::Display for Obstacle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotLeading => f.write_str("this worker has not checked it yet"),
-            Self::NotProven => f.write_str("it is not proven off, or not any more"),
-            Self::Unreadable => f.write_str("the member list cannot be read"),
-            Self::NotListed => f.write_str(
-                "the cluster does not list it any more, so its return would go unnoticed; make sure that it cannot \
-                 come back, then start by hand the moved instances that are stopped",
-            ),
-            Self::Listed(status) if status.is_alive() => {
-                write!(f, "the cluster reports it as {}", status.as_str())
-            }
-            Self::Listed(status) => write!(
-                f,
-                "the cluster reports it as {}, which does not show whether it is running",
-                status.as_str().escape_debug()
-            ),
-            Self::NotWatched => f.write_str(
-                "nobody watched it since it was proven off, and the cluster does not show whether it ran meanwhile; make sure \
-                 that it is off, then confirm that once more",
-            ),
-            Self::Healing(Healing::On) => f.write_str(
-                "the cluster's own healing is on; switch it off with `incus config set cluster.healing_threshold=0` (LXD: `lxc`)",
-            ),
-            Self::Healing(_) => f.write_str(
-                "the cluster's healing setting cannot be read; let the worker's certificate read the server's configuration. \
-                 Only if it must stay restricted and healing is off, set APELORA_INCUS_HEALING_OFF=1",
-            ),
-            Self::NotReadAgain => f.write_str("its proof is being checked once more"),
-            Self::InvalidMap => f.write_str(
-                "its BMC must be read once more, but the BMC map is invalid; correct the map",
-            ),
-            Self::FellSilent(other) => write!(
-                f,
-                "{other} fell silent when it was switched off: its BMC may switch {other}. Look at both servers"
-            ),
-            Self::MayBeSwapped(other) => write!(
-                f,
-                "{other} did not answer either and neither has a verified hardware UUID, so the BMC that reads Off may belong \
-                 to {other}. Look at both servers"
-            ),
-            Self::NetworkLease => f.write_str("its network lease has not ended yet"),
-            Self::BarUnconfirmed => f.write_str(
-                "too few members confirm that it is cut off; `apelora network-lease show` says which agents answer",
-            ),
-            Self::BypassesValve => {
-                f.write_str("it is only cut off from the network, which may not stop this instance; switch it off")
-            }
-            Self::StorageLease => f.write_str("its storage lease is not released yet"),
-            Self::Answers => f.write_str(
-                "it answers at its own address: it may be back, so nothing is moved or started; if it should not be \
-                 running, switch it off",
-            ),
-            Self::WasAlive => f.write_str(
-                "it was seen alive after it was proven off and may run its instances; make sure that it is off",
-            ),
-        }
-    }
-}
 
 /// A member that is proven off and listed in a recent pass.
 struct Case<'a> {
@@ -274,54 +166,4 @@ fn storage_lease(Case { supervisor, listed, proof, .. }: &Case<'_>) -> Option<Ob
     let wait =
         supervisor.storage_lease_watch.lease_wait(&supervisor.settings.storage_leases, &listed.name)?;
     (proof.kind.rules().waits_for_storage_lease && proof.age < wait).then_some(Obstacle::StorageLease)
-}
-
-impl Obstacle {
-    /// Returns a stable, machine-readable name for this obstacle.
-    pub fn as_str(&self) -> &'static str {
-        self.into()
-    }
-
-    /// Explains what the restarts wait for, and what a person can do.
-    pub fn clause(&self, member: &MemberName) -> String {
-        let confirmation_helps = match self {
-            Self::Listed(status) => !status.is_alive(),
-            Self::NotWatched
-            | Self::MayBeSwapped(_)
-            | Self::WasAlive
-            | Self::BarUnconfirmed
-            | Self::BypassesValve => true,
-            _ => false,
-        };
-        if confirmation_helps {
-            format!("{self}. If it is off: `apelora member confirm-off {}`", shell_quote(member))
-        } else {
-            self.to_string()
-        }
-    }
-
-    /// Whether the obstacle lasts until a person acts.
-    pub const fn needs_person(&self) -> bool {
-        match self {
-            Self::Unreadable
-            | Self::NotListed
-            | Self::NotWatched
-            | Self::Healing(_)
-            | Self::InvalidMap
-            | Self::FellSilent(_)
-            | Self::MayBeSwapped(_)
-            | Self::Answers
-            | Self::BypassesValve
-            | Self::WasAlive => true,
-            Self::Listed(status) => {
-                !matches!(status, ListedStatus::Online | ListedStatus::Blocked | ListedStatus::Offline)
-            }
-            Self::NotLeading
-            | Self::NotProven
-            | Self::NotReadAgain
-            | Self::NetworkLease
-            | Self::BarUnconfirmed
-            | Self::StorageLease => false,
-        }
-    }
 }

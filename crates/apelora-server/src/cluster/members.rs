@@ -12,6 +12,7 @@ use apelora_fencing::ids::MemberName;
 use apelora_fencing::restart_plan::PlanKind;
 use apelora_maintenance::json::format_iso;
 use apelora_status::document::MemberStatus;
+use apelora_status::text::Describe as _;
 use apelora_store::{EntryWithNode, ProofDetails, ProofQuery, RecordQuery, StoredInstance, StoredRecovery};
 use axum::extract::Path;
 use serde_json::Value;
@@ -343,7 +344,7 @@ fn instances(
             step: OpenEnum::Known(row.step),
             attempts: row.attempts,
             target: row.target.as_ref().map(ToString::to_string),
-            detail: row.detail.clone(),
+            detail: row.detail.describe(),
         };
         match merged.iter_mut().find(|item| item.project == row.project && item.name == row.instance) {
             Some(item) => item.recovery = Some(recovery),
@@ -352,7 +353,7 @@ fn instances(
                 name: row.instance.clone(),
                 plan: None,
                 target: recovery.target.clone(),
-                sentence: row.detail.clone(),
+                sentence: row.detail.describe(),
                 recovery: Some(recovery),
             }),
         }

@@ -51,10 +51,10 @@ pub fn problems(
 
 #[cfg(test)]
 mod tests {
-    use apelora_fencing::storage_lease::LeaseReading;
     use super::*;
     use crate::storage_lease::fixtures::{config, reading, row};
     use apelora_fencing::storage_lease::HostState;
+    use apelora_fencing::storage_lease::LeaseReading;
 
     /// Returns the problem without and with the takeover, after `change` to a healthy reading.
     fn problems(running: &[&str], change: impl FnOnce(&mut Vec<LeaseReading>)) -> [String; 2] {

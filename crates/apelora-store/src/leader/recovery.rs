@@ -2,8 +2,9 @@
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::ids::{Incarnation, MemberName};
-use apelora_fencing::recovery::{RecoveryRow, RestartStep};
+use apelora_fencing::recovery::{RecoveryRow, RestartDetail, RestartStep};
 use apelora_fencing::write::{CommitError, RecordOutcome};
+use apelora_status::text::Describe as _;
 use sea_query::{Cond, Expr, ExprTrait, OnConflict, Order, Query, SelectStatement};
 use serde_json::json;
 use uuid::Uuid;
@@ -63,7 +64,7 @@ async fn fetch(
             start: row.bool(),
             step: parse_step(&row.text()?)?,
             attempts: u32::try_from(row.count()?).unwrap_or(u32::MAX),
-            detail: row.text()?,
+            detail: RestartDetail::from_stored(row.text()?),
             tried: parse_members(row.opt_text())?,
             moved: false,
             settled: false,
@@ -123,15 +124,16 @@ impl LeaderWrite for StoreRecovery<'_> {
 
 /// Outcome and audit details of a finished restart.
 fn end_details(row: &RecoveryRow) -> AuditDetails {
+    let detail = row.detail.describe();
     let RecoveryRow { member, project, instance, target, .. } = row;
     let target_name = target.as_ref().map_or("nowhere", |target| target.as_str());
     let (outcome, result) = match row.step {
         RestartStep::Done if row.start => (RecordOutcome::Success, format!("runs again on {target_name}")),
-        RestartStep::Done => (RecordOutcome::Success, row.detail.clone()),
+        RestartStep::Done => (RecordOutcome::Success, detail.clone()),
         RestartStep::Stays => {
-            (RecordOutcome::Refused, format!("stays where it is: {}", row.detail.trim_end_matches('.')))
+            (RecordOutcome::Refused, format!("stays where it is: {}", detail.trim_end_matches('.')))
         }
-        _ => (RecordOutcome::Failed, format!("was not restarted: {}", row.detail)),
+        _ => (RecordOutcome::Failed, format!("was not restarted: {detail}")),
     };
     AuditDetails {
         outcome: Some(outcome),
@@ -144,7 +146,7 @@ fn end_details(row: &RecoveryRow) -> AuditDetails {
             "start": row.start,
             "step": row.step.as_str(),
             "attempts": row.attempts,
-            "detail": row.detail,
+            "detail": detail,
         }),
         ..AuditDetails::default()
     }
@@ -183,7 +185,7 @@ async fn store(tx: &mut LeaderTx<'_>, row: &RecoveryRow) -> Result<Option<Restar
         row.start.into(),
         row.step.as_str().into(),
         i64::from(row.attempts).into(),
-        row.detail.clone().into(),
+        row.detail.describe().into(),
         json!(row.tried).to_string().into(),
         moved_at.into(),
         row.settled.into(),

@@ -5,13 +5,13 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_explain::situation::PowerLock;
 use apelora_fencing::proof::{PermitRequest, SendPermit};
 use apelora_fencing::recovery::{RecoveryRow, StoredRestart};
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Write};
 use apelora_fencing::{BootTime, Clock, Epoch, HolderId, MemberName};
-use apelora_leader::situation::PowerLock;
 use apelora_maintenance::Entry;
 use apelora_status::worker_report::WorkerReport;
 use apelora_store::{

@@ -221,7 +221,7 @@ impl LeaderLoop {
         {
             // This plans the restarts of all members, and the loop handles no event meanwhile.
             let status = self.reporter.status(&self.context, &self.supervisor, &self.recovery);
-            let sample = || self.recovery.sample(now, &self.supervisor);
+            let sample = || apelora_explain::sample(now, &self.supervisor, &self.recovery);
             self.publisher.publish(now, &status, self.recovery.is_loaded(), sample);
             let seconds = self.context.clock.boot().since(now).as_secs_f64();
             debug!(seconds, "the status document was built");

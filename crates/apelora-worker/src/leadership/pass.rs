@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_explain::status_builder::PassNotes;
 use apelora_fencing::ids::RecordId;
 use apelora_fencing::{MemberName, Ticket};
 use apelora_leader::event::Pass;
-use apelora_leader::status_builder::PassNotes;
 use tokio::time::{Instant, timeout};
 
 use super::cluster::read_cluster;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use apelora_explain::status_builder::{JudgedReading, StatusBuilder};
 use apelora_fencing::bmc_map::{MapState, Provider};
 use apelora_fencing::cluster_view::{ClusterView, ListedStatus};
 use apelora_fencing::decision_input::HardwareMatch;
@@ -13,7 +14,6 @@ use apelora_fencing::write::{
 };
 use apelora_fencing::{BootTime, Incarnation, MemberName, ReasonCode, Way};
 use apelora_leader::event::{BmcError, Target};
-use apelora_leader::status_builder::{JudgedReading, StatusBuilder};
 use apelora_leader::{Recovery, Supervisor};
 use apelora_status::OpenEnum;
 use apelora_status::condition::{Condition, MemberState};

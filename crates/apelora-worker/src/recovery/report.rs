@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use apelora_explain::recovery_text;
 use apelora_fencing::recovery::{InstanceId, RecoveryRow, RestartStep};
 use apelora_leader::recovery::RecoveryReport;
+use apelora_status::text::Describe as _;
 
 use crate::leadership::WorkerContext;
 use crate::metrics::RestartOutcome;
@@ -19,11 +21,11 @@ pub(crate) fn report(context: &WorkerContext, report: RecoveryReport) {
         }
         RecoveryReport::Problem(id, problem) => {
             let (project, instance) = names(id);
-            Notice::StartRefused { project, instance, problem }
+            Notice::StartRefused { project, instance, problem: recovery_text::problem(&problem) }
         }
         RecoveryReport::Ended { row, since_proof } => return report_end(context, row, since_proof),
         RecoveryReport::Blocked { member, instances, reason } => {
-            Notice::RecoveryBlocked { member, instances, reason }
+            Notice::RecoveryBlocked { reason: recovery_text::blocker(&member, &reason), member, instances }
         }
         RecoveryReport::TakeoverEnded(takeover) => Notice::LockTakeover(takeover),
         RecoveryReport::Finished(member, rows) => {
@@ -37,15 +39,17 @@ pub(crate) fn report(context: &WorkerContext, report: RecoveryReport) {
                 gave_up: count(|row| row.step.is_failure()),
             }
         }
-        RecoveryReport::MayRunTwice { member, instances, reason } => {
+        RecoveryReport::MayRunTwice { member, instances, kept_running } => {
             context.metrics.record_may_run_twice();
             Notice::MayRunTwice {
                 member,
                 instances: instances.iter().map(ToString::to_string).collect(),
-                reason,
+                reason: recovery_text::missing_boot(kept_running),
             }
         }
-        RecoveryReport::InstancesUnreadable(problem) => Notice::InstancesUnreadable { problem },
+        RecoveryReport::InstancesUnreadable(problem) => {
+            Notice::InstancesUnreadable { problem: recovery_text::list_problem(&problem) }
+        }
         RecoveryReport::InstancesReadable => Notice::InstancesReadable,
     };
     context.notices.send(notice);
@@ -55,6 +59,7 @@ fn report_end(context: &WorkerContext, row: RecoveryRow, since_proof: Option<Dur
     let WorkerContext { metrics, notices, .. } = context;
     let may_run_twice = row.step == RestartStep::ProofLost && row.may_run_on_old_server();
     let RecoveryRow { project, instance, member, detail, .. } = row;
+    let detail = detail.describe();
     match (row.step, row.target) {
         (RestartStep::Done, Some(target)) if row.start => {
             metrics.record_restart(RestartOutcome::Restarted);

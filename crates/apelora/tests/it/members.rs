@@ -5,6 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_explain::situation::Situation;
 use apelora_fencing::bmc_map::{MapSha, Provider};
 use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
 use apelora_fencing::decide::Verdict;
@@ -15,8 +16,7 @@ use apelora_fencing::write::{
     Check, CheckFinding, GuardValues, Intent, Means, Observation, ObservedMember, OnlineDetails,
 };
 use apelora_fencing::{BootTime, Clock, Limits, MemberName, World, Write, decide};
-use apelora_leader::situation::{Absence, Situation};
-use apelora_leader::supervisor::Retries;
+use apelora_leader::supervisor::{Absence, Retries};
 use apelora_status::document::{
     CheckStatus, GuardStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus,
     PassStatus, PowerStatus, StatusDocument,

@@ -1,4 +1,5 @@
 use apelora_fencing::{Epoch, HolderId, Incarnation, Limits};
+use apelora_status::text::Describe as _;
 use uuid::Uuid;
 
 use super::*;
@@ -46,7 +47,7 @@ impl Rig {
         self.restart.operation_from.since(before).as_secs()
     }
 
-    fn see(&mut self, member: &str, state: InstanceState) -> (RestartStep, &str) {
+    fn see(&mut self, member: &str, state: InstanceState) -> (RestartStep, String) {
         let sighting = Sighting {
             member: member.into(),
             state,
@@ -57,7 +58,7 @@ impl Rig {
             valid_until: BootTime::default(),
         };
         self.act(|restart, cx| restart.observe(cx, &sighting));
-        (self.restart.row.step, &self.restart.row.detail)
+        (self.restart.row.step, self.restart.row.detail.describe())
     }
 
     fn avoids_target(&self) -> bool {
@@ -74,7 +75,10 @@ fn a_locked_start_is_repeated_every_five_seconds_for_half_an_hour() {
         assert_eq!(rig.avoids_target(), attempt > 48, "no lock lasts for more than four minutes");
     }
     let RecoveryRow { step, detail, .. } = &rig.restart.row;
-    assert_eq!((*step, detail.as_str()), (RestartStep::GaveUp, "its starts failed for 30 min: locked"));
+    assert_eq!(
+        (*step, detail.describe().as_str()),
+        (RestartStep::GaveUp, "its starts failed for 30 min: locked")
+    );
 }
 
 #[test]
@@ -113,7 +117,7 @@ fn the_last_failure_of_a_start_stays_visible_at_its_end() {
     let mut rig = Rig::new(RestartStep::Starting);
     (0..2).for_each(|_| assert_eq!(rig.answer(OperationResult::Locked("locked".into())), 5));
     let detail = "runs on s2; starts that failed before: 2, the last one with: locked";
-    assert_eq!(rig.see("s2", InstanceState::Running), (RestartStep::Done, detail));
+    assert_eq!(rig.see("s2", InstanceState::Running), (RestartStep::Done, detail.to_owned()));
 }
 
 #[test]
@@ -134,7 +138,7 @@ fn an_instance_that_ends_by_itself_is_started_three_times() {
         rig.answer(OperationResult::Succeeded);
         assert_eq!(rig.see("s2", InstanceState::Stopped).0, expected);
     }
-    assert!(rig.restart.row.detail.contains("did not run afterwards"));
+    assert!(rig.restart.row.detail.describe().contains("did not run afterwards"));
 }
 
 #[test]
@@ -144,7 +148,10 @@ fn an_instance_that_somebody_else_moved_is_left_to_them() {
         (RestartStep::Starting, "s3", "somebody moved it to s3; it is left to them"),
         (RestartStep::Starting, "s1", "somebody moved it back to s1; it is left to them"),
     ] {
-        assert_eq!(Rig::new(step).see(member, InstanceState::Stopped), (RestartStep::GaveUp, detail));
+        assert_eq!(
+            Rig::new(step).see(member, InstanceState::Stopped),
+            (RestartStep::GaveUp, detail.to_owned())
+        );
     }
 }
 
@@ -153,7 +160,7 @@ fn a_restart_that_has_ended_awaits_no_confirmation() {
     let mut rig = Rig::new(RestartStep::Moving);
     rig.answer(OperationResult::Succeeded);
     assert!(rig.restart.is_reported_done);
-    rig.act(|restart, cx| restart.end(cx.now, RestartStep::GaveUp, "it was deleted".to_owned()));
+    rig.act(|restart, cx| restart.end(cx.now, RestartStep::GaveUp, RestartDetail::Deleted));
     assert!(!rig.restart.is_reported_done);
 }
 
@@ -174,10 +181,10 @@ fn a_lost_proof_leaves_a_doubt_only_if_a_move_may_have_happened() {
         [(RestartStep::Planned, false), (RestartStep::Moving, true), (RestartStep::Starting, true)]
     {
         let mut rig = Rig::new(step);
-        rig.act(|restart, cx| restart.end_without_proof(cx.now, cx.now));
+        rig.act(|restart, cx| restart.end_without_proof(cx.now, cx.now, None));
         let row = &rig.restart.row;
         assert_eq!((row.step, row.may_run_on_old_server()), (RestartStep::ProofLost, is_doubtful));
-        assert_eq!(row.detail.contains("may still run on s1"), is_doubtful, "{}", row.detail);
+        assert_eq!(row.detail.describe().contains("may still run on s1"), is_doubtful, "{:?}", row.detail);
     }
 }
 

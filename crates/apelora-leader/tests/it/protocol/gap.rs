@@ -1,9 +1,10 @@
 //! Tests whether a proof stays valid after a period in which no leader could observe the member.
 
 use apelora_fencing::bmc_map::MapState;
+use apelora_fencing::obstacle::Obstacle;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::write::AuditAction;
-use apelora_leader::supervisor::{Obstacle, SupervisorSettings};
+use apelora_leader::supervisor::SupervisorSettings;
 
 use super::rig::{Rig, START, power};
 

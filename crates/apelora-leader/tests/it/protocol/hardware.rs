@@ -2,12 +2,13 @@
 
 use apelora_fencing::decision_input::HardwareMatch;
 use apelora_fencing::identity::{OwnUuid, RawIdentity};
+use apelora_fencing::obstacle::Obstacle;
 use apelora_fencing::proof::{PowerState, Reported};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::write::AuditAction;
 use apelora_fencing::{Limits, ReasonCode};
 use apelora_leader::event::BmcError;
-use apelora_leader::supervisor::{Obstacle, SupervisorSettings};
+use apelora_leader::supervisor::SupervisorSettings;
 
 use super::rig::Rig;
 use crate::data::{redfish_map, uuid};

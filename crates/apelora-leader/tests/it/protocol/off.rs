@@ -1,10 +1,11 @@
 //! Tests which Off readings count towards a proof, and how an On reading affects an existing proof.
 
 use apelora_fencing::ReasonCode;
+use apelora_fencing::obstacle::Obstacle;
 use apelora_fencing::proof::{PowerState, SendAnswer};
 use apelora_fencing::stored_rows::Boot;
 use apelora_fencing::write::{AuditAction, Write};
-use apelora_leader::supervisor::{Obstacle, SupervisorSettings};
+use apelora_leader::supervisor::SupervisorSettings;
 
 use super::rig::{Rig, bmc_error, power};
 

@@ -1,12 +1,12 @@
 //! Tests BMC readings outside a power-off: watches, rechecks of proofs, and the periodic drill.
 
-use apelora_fencing::BootTime;
+use apelora_fencing::obstacle::Obstacle;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::storage_lease::{HostRow, HostState, LeaseConfig, LeaseHost, LeaseReading, Observer};
 use apelora_fencing::write::AuditAction;
-use apelora_fencing::{MemberName, ReasonCode};
-use apelora_leader::supervisor::{Obstacle, SupervisorSettings};
+use apelora_fencing::{BootTime, MemberName, ReasonCode};
+use apelora_leader::supervisor::SupervisorSettings;
 
 use super::rig::{Rig, bmc_error, power};
 

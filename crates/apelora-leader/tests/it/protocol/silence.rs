@@ -1,9 +1,10 @@
 //! Tests what happens if a second member falls silent right after a power-off.
 
 use apelora_fencing::ReasonCode;
+use apelora_fencing::obstacle::Obstacle;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::write::AuditAction;
-use apelora_leader::supervisor::{Obstacle, SupervisorSettings};
+use apelora_leader::supervisor::SupervisorSettings;
 
 use super::rig::{Rig, START, power};
 

@@ -118,7 +118,11 @@ impl Comparison {
         }
         let leader = night.leader().filter(|w| night.workers[*w].away_until <= night.now);
         let sample = leader.and_then(|w| {
-            night.workers[w].recovery.sample(night.boot(w), night.workers[w].supervisor.as_ref()?)
+            apelora_explain::sample(
+                night.boot(w),
+                night.workers[w].supervisor.as_ref()?,
+                &night.workers[w].recovery,
+            )
         });
         for event in sample.map(|sample| self.tracker.advance(night.db_now(), &sample)).unwrap_or_default() {
             match event {

@@ -15,7 +15,7 @@ impl Night {
         if self.db_is_up()
             && worker.epoch == self.store.lease.epoch
             && let (Some(outages), Some(supervisor)) = (self.outages.get_mut(), &worker.supervisor)
-            && let Some(sample) = worker.recovery.sample(now, supervisor)
+            && let Some(sample) = apelora_explain::sample(now, supervisor, &worker.recovery)
         {
             outages.advance(db_now, &sample);
         }

@@ -4,14 +4,14 @@ use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
+use apelora_explain::situation::PowerLock;
+use apelora_explain::status_builder::{PassNotes, StatusBuilder};
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{SendAnswer, SendPermit, SendReport};
 use apelora_fencing::write::{CommitError, Write};
 use apelora_fencing::{BootTime, Epoch, HolderId, Limits, MemberName, ReasonCode, RecordId, Ticket, Way};
 use apelora_leader::event::{BmcError, Effect, EffectOutcome, Event, Pass, ReadDone, StepDownCause, Target};
 use apelora_leader::recovery::RecoveryEvent;
-use apelora_leader::situation::PowerLock;
-use apelora_leader::status_builder::{PassNotes, StatusBuilder};
 use apelora_leader::supervisor::{Leadership, SupervisorSettings};
 use apelora_leader::{NetworkWatch, Recovery, Standby, Supervisor};
 use apelora_lease::Round;

@@ -1,7 +1,7 @@
 //! Tests of queries for status, restarts and inventory.
 
 use apelora_fencing::ids::{Incarnation, MemberName};
-use apelora_fencing::recovery::{RecoveryRow, RestartStep};
+use apelora_fencing::recovery::{RecoveryRow, RestartDetail, RestartStep};
 use apelora_fencing::{ReasonCode, Write};
 use apelora_store::{AuditQuery, Direction, RecordQuery};
 
@@ -118,7 +118,7 @@ on_every_engine!(
         let other = RecoveryRow {
             incarnation: Incarnation(2),
             step: RestartStep::GaveUp,
-            detail: "no room".into(),
+            detail: RestartDetail::Stored("no room".into()),
             ..row
         };
         leader.store_recovery(&other).await.unwrap();

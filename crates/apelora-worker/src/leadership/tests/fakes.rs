@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use apelora_explain::situation::PowerLock;
 use apelora_fencing::cluster_view::{
     ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, MemberReport,
     NewConnection, SecondView, ViewError,
@@ -22,7 +23,6 @@ use apelora_fencing::{BootTime, Clock, Epoch, HolderId, Limits, MemberName, Reas
 use apelora_incus::Client;
 use apelora_leader::event::{BmcError, Target};
 use apelora_leader::recovery::{ListedInstance, Listing, RestartKey};
-use apelora_leader::situation::PowerLock;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};

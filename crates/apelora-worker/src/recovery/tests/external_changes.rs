@@ -5,6 +5,7 @@ use std::time::Duration;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::recovery::{RecoveryRow, RestartStep};
 use apelora_lab::incus::{InstancePlan, VolumeLocking};
+use apelora_status::text::Describe as _;
 
 use super::harness::{RecoveryHarness, plan};
 use crate::leadership::tests::harness::{Harness, wait_secs};
@@ -167,7 +168,7 @@ async fn what_may_run_on_an_earlier_server_waits_for_news_of_it() {
         (&row.member, row.step, lab.running_on("default", "db").len()),
         (&target, RestartStep::Planned, 0)
     );
-    assert_eq!(row.detail, "It may still run on s3, which is neither Online nor proven off.");
+    assert_eq!(row.detail.describe(), "It may still run on s3, which is neither Online nor proven off.");
     lab.heal("s3");
     lab.wait_ended(120, 2).await;
     lab.assert_restarted("default", "db", target.as_str());
@@ -261,7 +262,10 @@ async fn what_had_no_place_and_was_moved_by_hand_ends() {
     lab.cluster.request("s1", "POST", path, Some(&body)).await.unwrap();
     lab.wait_ended(120, 1).await;
     let row = lab.row("default", "huge");
-    assert!(row.step == RestartStep::GaveUp && row.detail.contains("somebody moved it to s4"), "{row:?}");
+    assert!(
+        row.step == RestartStep::GaveUp && row.detail.describe().contains("somebody moved it to s4"),
+        "{row:?}"
+    );
     assert!(worker.notice_kinds().contains(&"recovered"));
 }
 
@@ -426,7 +430,7 @@ async fn an_instance_that_the_certificate_does_not_show_any_more_is_told_of() {
     lab.restrict(&["default"]);
     wait_secs(200).await;
     let row = lab.row("team", "db");
-    assert!(row.step == RestartStep::Starting && row.detail.contains("restricted"), "{row:?}");
+    assert!(row.step == RestartStep::Starting && row.detail.describe().contains("restricted"), "{row:?}");
     // Count only listing errors: the start in progress may also have been refused and reported.
     let messages: Vec<_> = worker.notices().iter().map(ToString::to_string).collect();
     let unread =

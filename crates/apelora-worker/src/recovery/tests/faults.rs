@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use apelora_fencing::recovery::RestartStep;
 use apelora_lab::incus::{ApiFault, VolumeLocking};
+use apelora_status::text::Describe as _;
 
 use super::harness::{RecoveryHarness, plan};
 use crate::leadership::tests::fakes::FakeBmcFault;
@@ -24,14 +25,18 @@ async fn a_start_is_tried_until_the_storage_lets_the_dead_host_go() {
     lab.harness.wait_until(120, "failed starts", tried_three_times).await;
     let row = lab.row("default", "db");
     assert_eq!(row.step, RestartStep::Starting);
-    assert!(row.detail.contains("lvchange"), "{}", row.detail);
+    assert!(row.detail.describe().contains("lvchange"), "{}", row.detail.describe());
     wait_secs(6).await;
     let sentence = lab.instance_status("s3", "default", "db").sentence;
     assert!(sentence.contains("Failed attempts") && sentence.contains("lvchange"), "{sentence}");
     lab.wait_ended(300, 1).await;
     lab.assert_restarted("default", "db", "s3");
     let row = lab.row("default", "db");
-    assert!(row.detail.contains("starts that failed before") && row.detail.contains("lvchange"), "{row:?}");
+    assert!(
+        row.detail.describe().contains("starts that failed before")
+            && row.detail.describe().contains("lvchange"),
+        "{row:?}"
+    );
     let refused = worker.notices().iter().filter(|n| matches!(n, Notice::StartRefused { .. })).count();
     assert_eq!(refused, 1, "each text is told once");
     assert_eq!(lab.move_and_start_counts("default", "db"), (1, 1));
@@ -56,7 +61,7 @@ async fn a_member_that_returns_without_a_boot_ends_the_recovery_loudly() {
     wait_secs(30).await;
     let row = lab.row("default", "db");
     assert_eq!(row.step, RestartStep::ProofLost);
-    assert!(row.detail.contains("may still run on s3"), "{}", row.detail);
+    assert!(row.detail.describe().contains("may still run on s3"), "{}", row.detail.describe());
     let gave_up = worker.notices().iter().find(|n| matches!(n, Notice::GaveUp { may_run_twice: true, .. }));
     assert!(gave_up.is_some_and(|n| n.to_string().starts_with("DANGER: ")));
     let started = lab.move_and_start_counts("default", "db").1;
@@ -266,7 +271,7 @@ async fn what_somebody_moved_by_hand_is_left() {
     lab.cluster.request("s1", "POST", &path, Some(&body)).await.unwrap();
     lab.wait_ended(120, 1).await;
     let row = lab.row("default", "a");
-    assert!(row.step == RestartStep::GaveUp && row.detail.contains("left to them"), "{row:?}");
+    assert!(row.step == RestartStep::GaveUp && row.detail.describe().contains("left to them"), "{row:?}");
     wait_secs(400).await;
     assert_eq!(lab.running_on("default", "a"), [""; 0]);
 }
@@ -281,7 +286,7 @@ async fn an_instance_that_nobody_knows_is_told_and_left() {
     lab.wait_ended(60, 2).await;
     lab.assert_restarted("default", "a", "s3");
     let row = lab.row("default", "late");
-    assert!(row.step == RestartStep::Stays && row.detail.contains("by hand"), "{row:?}");
+    assert!(row.step == RestartStep::Stays && row.detail.describe().contains("by hand"), "{row:?}");
     wait_secs(10).await;
     let condition = lab.condition("s3");
     assert!(condition.needs_person && condition.sentence.contains("late is down"), "{condition:?}");
@@ -315,7 +320,7 @@ async fn an_instance_that_somebody_deletes_ends_its_restart_and_needs_nobody() {
     lab.cluster.delete_instance("default", "a").unwrap();
     lab.wait_ended(30, 1).await;
     let row = lab.row("default", "a");
-    assert_eq!((row.step, row.detail.as_str()), (RestartStep::GaveUp, "it was deleted"));
+    assert_eq!((row.step, row.detail.describe().as_str()), (RestartStep::GaveUp, "it was deleted"));
     wait_secs(10).await;
     assert!(!lab.condition("s3").needs_person);
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use apelora_lab::incus::PoolPlan;
+use apelora_status::text::Describe as _;
 
 use super::harness::RecoveryHarness;
 use super::outcomes::{FAILED, container, vm};
@@ -97,7 +98,7 @@ async fn an_instance_is_not_left_stopped_until_its_new_member_has_said_that_it_w
     let _second = lab.start_worker();
     wait_secs(420).await;
     let row = lab.row("default", "started");
-    assert!(row.moved && row.detail.contains("whether it ran"), "{row:?}");
+    assert!(row.moved && row.detail.describe().contains("whether it ran"), "{row:?}");
     assert!(lab.condition(FAILED).sentence.contains("started"), "{:?}", lab.condition(FAILED));
     assert!(lab.condition(FAILED).needs_person);
     lab.cluster.set_failing_path(None);

@@ -4,7 +4,7 @@ use apelora_fencing::MemberName;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::StayReason;
 use apelora_lab::incus::InstancePlan;
-use apelora_status::text::StayText as _;
+use apelora_status::text::{Describe as _, StayText as _};
 
 use super::harness::{RecoveryHarness, plan};
 use crate::leadership::tests::harness::wait_secs;
@@ -72,7 +72,7 @@ async fn what_is_tied_to_its_server_stays_and_says_why() {
     ] {
         let row = lab.row("default", name);
         assert_eq!((row.step, row.target), (RestartStep::Stays, None), "{name}");
-        assert_eq!(row.detail, stays.sentence());
+        assert_eq!(row.detail.describe(), stays.sentence());
         assert_eq!(lab.cluster.location("default", name).as_deref(), Some("s3"));
     }
     for name in ["quiet", "idle"] {
@@ -88,7 +88,7 @@ async fn what_is_tied_to_its_server_stays_and_says_why() {
     lab.assert_restarted("default", "short", "s3");
     let huge = lab.row("default", "huge");
     assert_eq!(
-        (huge.step, huge.target, huge.detail.as_str()),
+        (huge.step, huge.target, huge.detail.describe().as_str()),
         (RestartStep::Planned, None, StayReason::NoRoom.sentence())
     );
     wait_secs(15).await;

@@ -79,7 +79,7 @@ fn an_old_sanlock_is_named_by_day_and_the_restarts_wait() {
     };
     play(set_up, |it| {
         let leader = it.0.workers.iter().find_map(|worker| worker.supervisor.as_ref()).unwrap();
-        assert!(leader.storage_lease_problems()[0].contains("too old"));
+        assert!(apelora_explain::status_builder::storage_lease_problems(leader)[0].contains("too old"));
         it.fault(Fault::Partition(Partition::ClusterAndWorkers));
         it.during(FENCED_IN + 100, Incident::nothing_started);
         it.within(150, Incident::is_recovered);
@@ -148,7 +148,9 @@ fn the_forecast_names_the_proofs_that_would_come() {
         play(set_up, |it| {
             let (w, name) = (it.0.leader().unwrap(), it.victim().name.clone());
             let leader = &it.0.workers[w];
-            let forecasts = leader.recovery.forecasts(it.0.boot(w), leader.supervisor.as_ref().unwrap());
+            let forecasts = apelora_explain::forecasts(
+                leader.recovery.view(it.0.boot(w), leader.supervisor.as_ref().unwrap()),
+            );
             assert_eq!(forecasts[&name].proofs, expected);
             it.fault(Fault::PowerLoss { with_bmc: false });
             it.wait(300);

@@ -309,7 +309,9 @@ fn no_room_is_promised_while_an_earlier_recovery_waits_for_it() {
         assert!(site.night.guests.starts.is_empty());
         let (w, name) = (site.night.leader().unwrap(), &site.night.site.servers[0].name);
         let leader = &site.night.workers[w];
-        let forecasts = leader.recovery.forecasts(site.night.boot(w), leader.supervisor.as_ref().unwrap());
+        let forecasts = apelora_explain::forecasts(
+            leader.recovery.view(site.night.boot(w), leader.supervisor.as_ref().unwrap()),
+        );
         assert!(forecasts[name].doubts.iter().any(|doubt| *doubt == Doubt::OtherFailure), "seed {seed}");
     }
 }

@@ -5,34 +5,34 @@ use std::time::Duration;
 use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
 use apelora_fencing::stored_rows::MemberColumns;
 use apelora_fencing::{BootTime, MemberName};
-use apelora_status::outage::{LastAnswer, Liveness, MemberSample, Sample};
+use apelora_leader::{Recovery, Supervisor};
+use apelora_lease::Valve;
+use apelora_status::outage::{LastAnswer, Liveness, MemberSample, Sample, ValveSample};
 
-use crate::{Recovery, Supervisor};
+use crate::instances::activity::instance_samples;
 
 /// Heartbeat ages are differences of whole seconds.
 const HEARTBEAT_PRECISION: Duration = Duration::from_secs(1);
 
-impl Recovery {
-    /// Takes a sample, which is empty if the cluster has just failed to answer.
-    ///
-    /// Returns `None` if the latest pass is old, or the leader does not know the instances yet.
-    pub fn sample(&self, now: BootTime, supervisor: &Supervisor) -> Option<Sample> {
-        let is_recent = |at| now.since(at) <= supervisor.limits().lease_ttl;
-        let Some(view) = supervisor.view() else {
-            return is_recent(supervisor.decided_at()?).then(Sample::default);
-        };
-        if !self.is_loaded() || !is_recent(view.requested_at()) {
-            return None;
-        }
-        let is_moving = |status: &ListedStatus| matches!(status, ListedStatus::Moved(moved) if *moved != EvacuationStatus::Evacuated);
-        let members = view.members().iter().map(|listed| member(now, supervisor, &listed.name));
-        Some(Sample {
-            age: now.since(view.requested_at()),
-            members: members.collect(),
-            instances: self.instance_samples(now, supervisor),
-            is_evacuating: view.members().iter().any(|listed| is_moving(&listed.status)),
-        })
+/// Takes a sample, which is empty if the cluster has just failed to answer.
+///
+/// Returns `None` if the latest pass is old, or the leader does not know the instances yet.
+pub fn sample(now: BootTime, supervisor: &Supervisor, recovery: &Recovery) -> Option<Sample> {
+    let is_recent = |at| now.since(at) <= supervisor.limits().lease_ttl;
+    let Some(view) = supervisor.view() else {
+        return is_recent(supervisor.decided_at()?).then(Sample::default);
+    };
+    if !recovery.is_loaded() || !is_recent(view.requested_at()) {
+        return None;
     }
+    let is_moving = |status: &ListedStatus| matches!(status, ListedStatus::Moved(moved) if *moved != EvacuationStatus::Evacuated);
+    let members = view.members().iter().map(|listed| member(now, supervisor, &listed.name));
+    Some(Sample {
+        age: now.since(view.requested_at()),
+        members: members.collect(),
+        instances: instance_samples(recovery.view(now, supervisor)),
+        is_evacuating: view.members().iter().any(|listed| is_moving(&listed.status)),
+    })
 }
 
 fn member(now: BootTime, supervisor: &Supervisor, name: &MemberName) -> MemberSample {
@@ -44,8 +44,23 @@ fn member(now: BootTime, supervisor: &Supervisor, name: &MemberName) -> MemberSa
         is_planned: (member.is_evacuated() || member.row().is_some_and(MemberColumns::is_locked))
             && !is_confirmed,
         uptime: member.booted_at().map(|at| now.since(at)),
-        valve: member.valve(now),
+        valve: valve(now, supervisor, name),
     }
+}
+
+/// What the member's agent has reported about its valve in a recent round.
+fn valve(now: BootTime, supervisor: &Supervisor, name: &MemberName) -> Option<ValveSample> {
+    let (began, round) = supervisor.round(now)?;
+    let report = round.report(name.as_str())?;
+    Some(match report.valve {
+        Valve::Closed => ValveSample::Closed,
+        // A barred valve never opens, and the incident has the bar.
+        Valve::Barred => return None,
+        _ => ValveSample::Open {
+            closure: report.own.closure,
+            clock: report.quote.at.saturating_add(now.since(began)),
+        },
+    })
 }
 
 fn liveness(now: BootTime, supervisor: &Supervisor, name: &MemberName) -> Liveness {

@@ -16,21 +16,19 @@ use apelora_fencing::cluster_view::{EvacuationStatus, Healing, ListedStatus, Sig
 use apelora_fencing::decide::{Action, Verdict};
 use apelora_fencing::decision_input::{HardwareMatch, LastSignOfLife, MemberFacts, World};
 use apelora_fencing::guard::MeasuredValue;
+use apelora_fencing::obstacle::Obstacle;
 use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::stored_rows::{Boot, MemberRow, ProofRow, RecordStatus};
+use apelora_leader::supervisor::{Absence, Retries};
 use apelora_status::condition::{
     Condition, MemberState, inspection_hint, persistent_reason_text, transient_reason_text,
 };
 use apelora_status::document::{Activity, CheckStatus, InstanceStatus};
 use apelora_status::foreign_text::shell_quote;
-use apelora_status::text::ProofText;
+use apelora_status::text::{Describe as _, ObstacleText as _, ProofText};
 use apelora_status::time::format_duration;
 use apelora_status::{OpenEnum, Product};
 use restarts::{RestartSummary, describe_instances_in_need};
-
-use crate::supervisor::{Obstacle, Retries};
-
-pub use waiting::Absence;
 
 /// How long a member must leave probes unanswered before people are told. A busy member can miss one.
 const PROBE_TOLERANCE: Duration = Duration::from_secs(10);
@@ -191,7 +189,7 @@ impl Situation<'_> {
         }
         let state = self.world.view.healing;
         if (self.facts.mapped || self.facts.network_lease.is_some()) && state != Healing::Off {
-            let cause = format!("if it fails, nothing restarts: {}", Obstacle::Healing(state));
+            let cause = format!("if it fails, nothing restarts: {}", Obstacle::Healing(state).describe());
             return unprotected(ReasonCode::IncusHealingOn, cause);
         }
         let check_error = self.check.and_then(|check| check.reason.as_ref()?.known());

@@ -10,17 +10,25 @@ use apelora_fencing::proof::{PowerState, Reported, SendReport};
 use apelora_fencing::stored_rows::{RecordStatus, StoredState};
 use apelora_fencing::time::millis;
 use apelora_fencing::write::{AuditAction, AuditRow, RecordOutcome};
-use apelora_fencing::{BootTime, MemberName, ReasonCode, RecordId};
+use apelora_fencing::{BootTime, Incarnation, MemberName, ReasonCode, RecordId};
+use apelora_leader::event::{BmcError, Pass, Target};
+use apelora_leader::supervisor::MemberView;
+use apelora_leader::{Recovery, Supervisor};
 use apelora_status::document::{
-    AwayInstances, CheckStatus, InProgress, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus,
-    PowerStatus, StatusDocument,
+    CheckStatus, InProgress, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus, PowerStatus,
+    StatusDocument,
 };
-use apelora_status::text::{Describe, ReasonText as _, instance_label};
-use apelora_status::{OpenEnum, Product};
+use apelora_status::text::{Describe, ReasonText as _};
+use apelora_status::{OpenEnum, Product, storage_lease};
 
-use crate::event::{BmcError, Pass, Target};
+use crate::forecast::forecasts;
+use crate::instances::away::away_instances;
+use crate::instances::{instances, stopped_by_evacuation};
+use crate::network_lease::network_lease_status;
 use crate::situation::{PowerLock, Situation};
-use crate::{Recovery, Supervisor};
+
+/// How long after a member its worker and its database server may need to be back.
+const SETTLING_TIME: Duration = Duration::from_secs(120);
 
 /// What a pass has read only for people. It affects no decision.
 #[derive(Clone, Debug, Default)]
@@ -155,7 +163,7 @@ impl StatusBuilder {
         supervisor: &Supervisor,
         recovery: &Recovery,
     ) -> StatusDocument {
-        let mut forecasts = recovery.forecasts(now, supervisor);
+        let mut forecasts = forecasts(recovery.view(now, supervisor));
         let names = supervisor.world().into_iter().flat_map(|world| &world.members).map(|facts| &facts.name);
         let members = names.filter_map(|name| self.member((now, wall_clock), supervisor, recovery, name));
         let pass = supervisor.world().zip(supervisor.decided_at()).map(|(world, decided_at)| PassStatus {
@@ -182,10 +190,10 @@ impl StatusBuilder {
                 .map(|it| MemberStatus { forecast: forecasts.remove(&it.member), ..it })
                 .collect(),
             settings: Vec::new(),
-            lease_problems: supervisor.storage_lease_problems(),
+            lease_problems: storage_lease_problems(supervisor),
             roster_problem: None,
             layout: Default::default(),
-            capacity: recovery.capacity().cloned(),
+            capacity: recovery.view(now, supervisor).capacity().cloned(),
             product: self.notes.product.unwrap_or_default(),
         }
     }
@@ -211,8 +219,9 @@ impl StatusBuilder {
                 self.sent == Some(record) || open.is_some_and(|open| open.status == RecordStatus::Sent);
             if is_sent { RecordStatus::Sent } else { RecordStatus::Intent }
         });
-        let (instances, dry_run) = (recovery.instances(now, supervisor, name), supervisor.is_dry_run());
         let obstacle = recovery.obstacle(now, supervisor, name);
+        let recovery = recovery.view(now, supervisor);
+        let (instances, dry_run) = (instances(recovery, name), supervisor.is_dry_run());
         let situation = Situation {
             world,
             facts: world.members.iter().find(|facts| facts.name == *name)?,
@@ -226,9 +235,12 @@ impl StatusBuilder {
             retries: member.retries(),
             obstacle: obstacle.as_ref(),
             absence: member.absence(now),
-            blocked_for: recovery.blocked_for(now, name),
+            blocked_for: recovery
+                .proof(name)
+                .and_then(|proof| proof.blocked_since)
+                .map(|since| now.since(since)),
             instances: &instances,
-            check: check.as_ref().filter(|_| !supervisor.is_check_outdated(name)),
+            check: check.as_ref().filter(|_| !member.is_check_outdated()),
             lock: self.notes.power_locks.get(name),
             has_storage_lease: supervisor
                 .settings()
@@ -244,7 +256,7 @@ impl StatusBuilder {
         let (sentence, guards) = (situation.decision(), situation.guards());
         let was_sent = self.switched.contains(name);
         // A power-off may take effect after its member was listed as Online once more.
-        let is_known_unsent = member.was_seen_alive() && situation.facts.last_send.is_none();
+        let is_known_unsent = member.alive_at().is_some() && situation.facts.last_send.is_none();
         let power = |(at, power): &(BootTime, PowerState)| PowerStatus {
             age_ms: millis(now.since(*at)),
             state: OpenEnum::Known(*power),
@@ -260,14 +272,14 @@ impl StatusBuilder {
             health: None,
             answers: member.answers(),
             may_be_returning: member.may_be_returning(now),
-            has_just_returned: member.has_just_returned(now),
+            has_just_returned: has_just_returned(member, now),
             is_flapping,
             was_sent_power_off: (was_sent || is_known_unsent).then_some(was_sent),
             instances,
             forecast: None,
-            network_lease: supervisor.network_lease_status(now, name),
-            away: away_instances(supervisor, recovery, name),
-            stopped_by_evacuation: recovery.stopped_by_evacuation(supervisor, name),
+            network_lease: network_lease_status(supervisor, now, name),
+            away: away_instances(recovery, name),
+            stopped_by_evacuation: stopped_by_evacuation(recovery, name),
         })
     }
 
@@ -299,13 +311,26 @@ impl StatusBuilder {
     }
 }
 
-fn away_instances(supervisor: &Supervisor, recovery: &Recovery, name: &MemberName) -> Option<AwayInstances> {
-    const WEEK: Duration = Duration::from_secs(7 * 86_400);
-    let row = supervisor.member(name).row().filter(|_| supervisor.member(name).is_up())?;
-    let names: Vec<_> =
-        recovery.instances_away(name).into_iter().map(|id| instance_label(&id.project, &id.name)).collect();
-    let is_recent = row.last_online.is_some_and(|age| age < WEEK);
-    (!names.is_empty()).then_some(AwayInstances { names, staying: recovery.staying_away(name), is_recent })
+/// Whether the member has come back so recently that its other services may still be starting.
+fn has_just_returned(member: MemberView<'_>, now: BootTime) -> bool {
+    let was_away = member.row().is_some_and(|row| row.incarnation > Incarnation(1));
+    let back_at = member.returned_at().filter(|_| was_away).max(member.booted_at());
+    member.is_up() && back_at.is_some_and(|at| now.since(at) < SETTLING_TIME)
+}
+
+/// Returns one sentence for each lockspace whose leases are unusable, or whose locks cannot be taken over.
+pub fn storage_lease_problems(supervisor: &Supervisor) -> Vec<String> {
+    // Leases are observed only together with the member list.
+    let Some(view) = supervisor.view() else { return Vec::new() };
+    let names = view.members().iter().map(|listed| &listed.name);
+    let running: Vec<_> = names.filter(|name| supervisor.member(name).is_up()).collect();
+    let settings = supervisor.settings();
+    storage_lease::problems(
+        supervisor.storage_leases(),
+        &settings.storage_leases,
+        &running,
+        settings.take_over_locks,
+    )
 }
 
 fn mapped_status(member: &MemberName, entry: &MapEntry) -> MappedStatus {

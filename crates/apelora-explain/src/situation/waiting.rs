@@ -15,25 +15,6 @@ use super::{Condition, MemberState, Situation};
 /// How long after a proof a person has been called for the instances that cannot move.
 const TIME_TO_CALL: Duration = Duration::from_secs(30);
 
-/// What the leader has seen of a member's failures. Gaps in observation reset none of it.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Absence {
-    /// For how long this leader has not listed the member as alive.
-    pub watched_for: Duration,
-    /// How long ago the member last had a power lock.
-    pub unlocked_for: Option<Duration>,
-    /// For how long it has counted as booting, however often its power came back.
-    pub booting_for: Duration,
-    /// How much longer it counts as booting, with the readings since the latest pass.
-    pub boot_left: Option<Duration>,
-    /// For how long it has been proven off since it was last alive.
-    pub off_for: Duration,
-    /// How long ago its BMC read On, unless it has read Off since.
-    pub reads_on_for: Option<Duration>,
-    /// How often it has failed in the last quarter of an hour.
-    pub recent_failures: usize,
-}
-
 impl Situation<'_> {
     /// For how long the member has been silent.
     pub(super) fn silent_for(&self) -> Duration {
