@@ -6,14 +6,16 @@ use std::sync::Arc;
 use serde::de::{IgnoredAny, IntoDeserializer as _};
 use serde::{Deserialize, Deserializer};
 use sha2::{Digest, Sha256};
+use thiserror::Error;
 use uuid::Uuid;
 
-use super::{
-    Access, Address, BmcMap, ChassisChoice, CipherSuite, MapEntry, MapError, MapSha, Provider, SecretName,
-};
-use crate::identity::{ByteOrder, MappedIdentity, SystemUuid};
-use crate::ids::MemberName;
 use crate::strict_json::{self, UniqueKeys};
+use apelora_fencing::bmc_map::{
+    Access, Address, AddressError, BmcMap, ChassisChoice, CipherSuite, Conflict, ConflictKind, MapEntry,
+    MapSha, Provider, SecretName,
+};
+use apelora_fencing::identity::{MappedIdentity, SystemUuid};
+use apelora_fencing::ids::MemberName;
 
 const MAX_BYTES: usize = 4 << 20;
 /// Keys under which people try to write a password into the map.
@@ -23,6 +25,74 @@ const SHARED_CERTIFICATE: &str = "pin the same certificate, so its key is in man
                                   new certificate on each BMC";
 const SYSTEM_PREFIX: &str = "/redfish/v1/Systems/";
 const CHASSIS_PREFIX: &str = "/redfish/v1/Chassis/";
+
+/// Why a map is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum MapError {
+    /// The file is too large.
+    #[error("the BMC map has {0} bytes; the limit is 4 MiB")]
+    TooLarge(usize),
+    /// The file is not valid JSON, or its keys or values are wrong.
+    ///
+    /// That includes duplicate and unknown keys.
+    #[error("the BMC map is not readable: {0}")]
+    Json(String),
+    /// One member's entry has an invalid value.
+    #[error("member `{member}`, `{key}`: {problem}")]
+    Entry {
+        /// The member's name.
+        member: String,
+        /// The JSON key whose value is invalid.
+        key: &'static str,
+        /// What is wrong and what is expected.
+        problem: String,
+    },
+    /// The entries of two members use the same BMC, or could refer to the same server.
+    #[error("members `{a}` and `{b}` {problem}; correct one of them")]
+    Conflict {
+        /// The name of the first conflicting member.
+        a: String,
+        /// The name of the second conflicting member.
+        b: String,
+        /// What the two members' entries have in common but must not share.
+        problem: &'static str,
+    },
+}
+
+impl From<Conflict> for MapError {
+    fn from(Conflict { members: [a, b], kind }: Conflict) -> Self {
+        let problem = match kind {
+            ConflictKind::Uuid => "have UUIDs that are equal up to byte order",
+            ConflictKind::Bmc => "lead to one BMC",
+            ConflictKind::Certificate => SHARED_CERTIFICATE,
+        };
+        Self::Conflict { a: a.to_string(), b: b.to_string(), problem }
+    }
+}
+
+/// Explains what is wrong with an address, as the predicate of a sentence about it.
+pub const fn address_problem(error: AddressError) -> &'static str {
+    match error {
+        AddressError::Empty => {
+            "is empty: give a host name or IP address, with `:port` if it is not the usual one"
+        }
+        AddressError::ExtraParts => "holds more than a host and a port: leave out user, path and zone",
+        AddressError::Scheme => {
+            "has a scheme that this provider does not use: Redfish and MAAS use https://, and IPMI ipmi:// or none"
+        }
+        AddressError::LeadingZeros => {
+            "has numbers that begin with 0, which can mean octal: leave out the leading zeros"
+        }
+        AddressError::Port => "has a port that is not 1 to 65535",
+        AddressError::Host => {
+            "has a host that is neither a name nor an IP address (write IPv6 as [fd00::1] or [fd00::1]:port)"
+        }
+        AddressError::NotUnicast => "cannot be one BMC's address: it is unspecified, broadcast or multicast",
+    }
+}
+
+/// What is wrong with a text that is no hardware UUID.
+pub const INVALID_UUID: &str = "not a UUID of the form 8-4-4-4-12 hexadecimal digits";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -84,19 +154,23 @@ fn keep_null<'de, D: Deserializer<'de>>(d: D) -> Result<Option<serde_json::Value
     serde_json::Value::deserialize(d).map(Some)
 }
 
-pub(super) fn parse(bytes: &[u8], protected_vms: &[String]) -> Result<BmcMap, MapError> {
+/// Parses and checks a map file.
+///
+/// `protected_vms` lists VMs that the map must not name (`APELORA_LAB_SAN_VMS`).
+///
+/// # Errors
+/// Fails if any part of the map is invalid. The error names the member and the key of the first problem.
+pub fn parse(bytes: &[u8], protected_vms: &[String]) -> Result<BmcMap, MapError> {
     if bytes.len() > MAX_BYTES {
         return Err(MapError::TooLarge(bytes.len()));
     }
     let raw: RawMap = strict_json::from_slice(bytes).map_err(json_error)?;
-
     let mut members = BTreeMap::new();
     for (name, raw) in raw.members {
         let entry = check_entry(&name, raw, protected_vms)?;
         members.insert(MemberName::from(name.as_str()), Arc::new(entry));
     }
-    check_no_conflicts(&members)?;
-    Ok(BmcMap { sha: MapSha(Sha256::digest(bytes).into()), members })
+    Ok(BmcMap::new(MapSha::from_bytes(Sha256::digest(bytes).into()), members)?)
 }
 
 /// Validates a single map entry, without comparing it with the other entries.
@@ -118,7 +192,7 @@ impl EntryChecker<'_> {
     }
 
     fn address(&self, text: &str, provider: Provider) -> Result<Address, MapError> {
-        Address::from_any_spelling(text, provider).or_else(|e| self.invalid("address", e.to_string()))
+        Address::from_any_spelling(text, provider).or_else(|e| self.invalid("address", address_problem(e)))
     }
 
     fn user(&self, value: Option<String>, max_bytes: usize) -> Result<String, MapError> {
@@ -141,8 +215,8 @@ impl EntryChecker<'_> {
 
     fn uuid(&self, value: Option<String>) -> Result<SystemUuid, MapError> {
         let text = self.required("uuid", value)?;
-        let uuid =
-            SystemUuid::from_any_spelling(&text).or_else(|e| self.invalid("uuid", format!("is {e}")))?;
+        let uuid = SystemUuid::from_any_spelling(&text)
+            .or_else(|_| self.invalid("uuid", format!("is {INVALID_UUID}")))?;
         if uuid.is_placeholder() {
             return self.invalid(
                 "uuid",
@@ -364,77 +438,5 @@ fn check_access(
     Ok(MapEntry { access, identity, node, second: None })
 }
 
-/// Returns an error if the entries of two members use the same BMC or could refer to the same server.
-fn check_no_conflicts(members: &BTreeMap<MemberName, Arc<MapEntry>>) -> Result<(), MapError> {
-    let conflict = |a: &MemberName, b: &MemberName, problem| {
-        Err(MapError::Conflict { a: a.to_string(), b: b.to_string(), problem })
-    };
-    // Each member's UUID in every byte order. Two members that share a key may be the same server.
-    let mut by_guid: BTreeMap<[u8; 16], &MemberName> = BTreeMap::new();
-    let mut by_host: BTreeMap<String, Vec<(&MemberName, &MapEntry)>> = BTreeMap::new();
-    let mut pinned: BTreeMap<[u8; 32], (&MemberName, &Address)> = BTreeMap::new();
-    for (name, entry) in members {
-        if let Some(uuid) = entry.identity.uuid() {
-            for order in ByteOrder::ALL {
-                match by_guid.insert(uuid.encoded(order), name) {
-                    Some(other) if other != name => {
-                        return conflict(other, name, "have UUIDs that are equal up to byte order");
-                    }
-                    _ => {}
-                }
-            }
-        }
-        for provider in entry.with_fallback() {
-            let host = match &provider.access {
-                Access::Redfish { address, .. }
-                | Access::Ipmi { address, .. }
-                | Access::Maas { address, .. } => address.host(),
-                Access::Lima { vm } => vm.clone(),
-            };
-            let others = by_host.entry(host).or_default();
-            for (other, earlier) in &*others {
-                if *other != name && is_same_bmc(earlier, provider) {
-                    return conflict(other, name, "lead to one BMC");
-                }
-            }
-            others.push((name, provider));
-            if let Access::Redfish { address, certificate_sha256, .. } = &provider.access {
-                for pin in certificate_sha256 {
-                    match pinned.insert(*pin, (name, address)) {
-                        Some((other, earlier)) if other != name && earlier != address => {
-                            return conflict(other, name, SHARED_CERTIFICATE);
-                        }
-                        _ => {}
-                    }
-                }
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Whether two BMC map entries lead to the same server.
-///
-/// A Redfish service may manage several servers, each with its own `system` path.
-fn is_same_bmc(a: &MapEntry, b: &MapEntry) -> bool {
-    match (&a.access, &b.access) {
-        (
-            Access::Redfish { address: address_a, system: a, .. },
-            Access::Redfish { address: address_b, system: b, .. },
-        ) => address_a == address_b && (a.is_none() || b.is_none() || a == b),
-        (Access::Ipmi { address: a, .. }, Access::Ipmi { address: b, .. }) => a == b,
-        // One BMC may offer both protocols, each on its default port.
-        (Access::Redfish { address: redfish, .. }, Access::Ipmi { address: ipmi, .. })
-        | (Access::Ipmi { address: ipmi, .. }, Access::Redfish { address: redfish, .. }) => {
-            redfish.same_host(ipmi)
-                && redfish.port() == Provider::Redfish.usual_port()
-                && ipmi.port() == Provider::Ipmi.usual_port()
-        }
-        (
-            Access::Maas { address: address_a, system: a, .. },
-            Access::Maas { address: address_b, system: b, .. },
-        ) => address_a == address_b && a == b,
-        (Access::Lima { vm: a }, Access::Lima { vm: b }) => a == b,
-        _ => false,
-    }
-}
+#[cfg(test)]
+mod tests;

@@ -6,9 +6,9 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 use thiserror::Error;
 
-use super::{LeaseConfig, LeaseHost};
-use crate::ids::MemberName;
 use crate::strict_json::{self, UniqueKeys};
+use apelora_fencing::ids::MemberName;
+use apelora_fencing::storage_lease::{LeaseConfig, LeaseHost};
 
 const MAX_BYTES: usize = 4 << 20;
 /// The maximum length of a lockspace's name in sanlock, in bytes.
@@ -96,37 +96,35 @@ fn unique_keys<'de, D: Deserializer<'de>, T: Deserialize<'de>>(d: D) -> Result<V
     d.deserialize_map(UniqueKeys::new("an object", ""))
 }
 
-impl LeaseConfig {
-    /// Parses the configuration file.
-    ///
-    /// Example:
-    /// `{"lockspaces": ["lvm_vg0"], "members": {"s1": {"host_ids": {"lvm_vg0": 1}, "watchdog": true}}}`. The
-    /// default of `watchdog` is `false`.
-    ///
-    /// # Errors
-    /// Fails if any part of the file is invalid. With a partly valid file, Apelora could mistake one server
-    /// for another.
-    pub fn parse(bytes: &[u8]) -> Result<Self, LeaseConfigError> {
-        if bytes.len() > MAX_BYTES {
-            return Err(LeaseConfigError::TooLarge(bytes.len()));
-        }
-        let raw: RawFile = strict_json::from_slice(bytes).map_err(LeaseConfigError::Json)?;
-        let lockspaces = check_lockspaces(raw.lockspaces)?;
-
-        let mut owners: BTreeMap<(String, u64), String> = BTreeMap::new();
-        let mut members = BTreeMap::new();
-        for (name, host) in raw.members {
-            let host = check_member(&name, host, &lockspaces)?;
-            for (lockspace, host_id) in &host.host_ids {
-                if let Some(other) = owners.insert((lockspace.clone(), *host_id), name.clone()) {
-                    let (lockspace, host_id) = (lockspace.clone(), *host_id);
-                    return Err(LeaseConfigError::Conflict { a: other, b: name, lockspace, host_id });
-                }
-            }
-            members.insert(MemberName::from(name.as_str()), host);
-        }
-        Ok(Self { lockspaces, members })
+/// Parses the configuration file.
+///
+/// Example:
+/// `{"lockspaces": ["lvm_vg0"], "members": {"s1": {"host_ids": {"lvm_vg0": 1}, "watchdog": true}}}`. The
+/// default of `watchdog` is `false`.
+///
+/// # Errors
+/// Fails if any part of the file is invalid. With a partly valid file, Apelora could mistake one server
+/// for another.
+pub fn parse(bytes: &[u8]) -> Result<LeaseConfig, LeaseConfigError> {
+    if bytes.len() > MAX_BYTES {
+        return Err(LeaseConfigError::TooLarge(bytes.len()));
     }
+    let raw: RawFile = strict_json::from_slice(bytes).map_err(LeaseConfigError::Json)?;
+    let lockspaces = check_lockspaces(raw.lockspaces)?;
+
+    let mut owners: BTreeMap<(String, u64), String> = BTreeMap::new();
+    let mut members = BTreeMap::new();
+    for (name, host) in raw.members {
+        let host = check_member(&name, host, &lockspaces)?;
+        for (lockspace, host_id) in &host.host_ids {
+            if let Some(other) = owners.insert((lockspace.clone(), *host_id), name.clone()) {
+                let (lockspace, host_id) = (lockspace.clone(), *host_id);
+                return Err(LeaseConfigError::Conflict { a: other, b: name, lockspace, host_id });
+            }
+        }
+        members.insert(MemberName::from(name.as_str()), host);
+    }
+    Ok(LeaseConfig { lockspaces, members })
 }
 
 fn check_lockspaces(names: Vec<String>) -> Result<Vec<String>, LeaseConfigError> {
@@ -180,7 +178,7 @@ mod tests {
     use super::*;
 
     fn parse(text: &str) -> Result<LeaseConfig, String> {
-        LeaseConfig::parse(text.as_bytes()).map_err(|e| e.to_string())
+        super::parse(text.as_bytes()).map_err(|e| e.to_string())
     }
 
     #[test]
@@ -202,13 +200,13 @@ mod tests {
     fn a_pasted_file_with_remarks_and_numbers_in_any_spelling_is_read() {
         let file =
             |id| format!(r#"{{"lockspaces": ["vg"], "members": {{"s1": {{"host_ids": {{"vg": {id}}}}}}}}}"#);
-        let plain = LeaseConfig::parse(file("1").as_bytes()).unwrap();
+        let plain = super::parse(file("1").as_bytes()).unwrap();
         let pasted = format!(
             "```json\n{}\n```",
             file("\u{a0}1").replace("\"host_ids", "\"remarks\": \"new\", \"host_ids")
         );
         for text in [file("1.0"), file("\"1\""), pasted] {
-            assert_eq!(LeaseConfig::parse(text.as_bytes()).as_ref(), Ok(&plain), "{text}");
+            assert_eq!(super::parse(text.as_bytes()).as_ref(), Ok(&plain), "{text}");
         }
     }
 
@@ -266,6 +264,6 @@ mod tests {
             }
         }
         let too_large = " ".repeat(MAX_BYTES + 1);
-        assert_eq!(LeaseConfig::parse(too_large.as_bytes()), Err(LeaseConfigError::TooLarge(MAX_BYTES + 1)));
+        assert_eq!(super::parse(too_large.as_bytes()), Err(LeaseConfigError::TooLarge(MAX_BYTES + 1)));
     }
 }

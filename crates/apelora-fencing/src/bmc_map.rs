@@ -4,9 +4,7 @@
 //! Apelora could mistake one server for another.
 
 mod address;
-mod parse;
-#[cfg(test)]
-mod tests;
+mod conflict;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,11 +13,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use strum::IntoStaticStr;
-use thiserror::Error;
 use uuid::Uuid;
 
 pub use address::{Address, AddressError};
-pub use parse::parse_fingerprint;
+pub use conflict::{Conflict, ConflictKind};
 
 use crate::identity::MappedIdentity;
 use crate::ids::MemberName;
@@ -324,14 +321,13 @@ pub struct BmcMap {
 }
 
 impl BmcMap {
-    /// Parses and checks a map file.
-    ///
-    /// `protected_vms` lists VMs that the map must not name (`APELORA_LAB_SAN_VMS`).
+    /// Creates a map from its entries and the digest of its file.
     ///
     /// # Errors
-    /// Fails if any part of the map is invalid. The error names the member and the key of the first problem.
-    pub fn parse(bytes: &[u8], protected_vms: &[String]) -> Result<Self, MapError> {
-        parse::parse(bytes, protected_vms)
+    /// Fails if the entries of two members use the same BMC, or could refer to the same server.
+    pub fn new(sha: MapSha, members: BTreeMap<MemberName, Arc<MapEntry>>) -> Result<Self, Conflict> {
+        conflict::check_no_conflicts(&members)?;
+        Ok(Self { sha, members })
     }
 
     /// The digest that identifies this version of the map.
@@ -388,37 +384,4 @@ impl MapState {
             Self::Absent | Self::Invalid => None,
         }
     }
-}
-
-/// Why a map is invalid.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum MapError {
-    /// The file is too large.
-    #[error("the BMC map has {0} bytes; the limit is 4 MiB")]
-    TooLarge(usize),
-    /// The file is not valid JSON, or its keys or values are wrong.
-    ///
-    /// That includes duplicate and unknown keys.
-    #[error("the BMC map is not readable: {0}")]
-    Json(String),
-    /// One member's entry has an invalid value.
-    #[error("member `{member}`, `{key}`: {problem}")]
-    Entry {
-        /// The member's name.
-        member: String,
-        /// The JSON key whose value is invalid.
-        key: &'static str,
-        /// What is wrong and what is expected.
-        problem: String,
-    },
-    /// The entries of two members use the same BMC, or could refer to the same server.
-    #[error("members `{a}` and `{b}` {problem}; correct one of them")]
-    Conflict {
-        /// The name of the first conflicting member.
-        a: String,
-        /// The name of the second conflicting member.
-        b: String,
-        /// What the two members' entries have in common but must not share.
-        problem: &'static str,
-    },
 }

@@ -54,7 +54,7 @@ const PLACEHOLDERS: [&str; 7] = [
 
 /// The text is not a UUID of the form 8-4-4-4-12.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("not a UUID of the form 8-4-4-4-12 hexadecimal digits")]
+#[error("invalid UUID")]
 pub struct InvalidUuid;
 
 impl SystemUuid {

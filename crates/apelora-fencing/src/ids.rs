@@ -25,7 +25,7 @@ impl MemberName {
     }
 
     /// Whether a cluster member could have this name.
-    pub(crate) fn is_valid(name: &str) -> bool {
+    pub fn is_valid(name: &str) -> bool {
         !name.is_empty() && name.len() <= 255 && !name.contains(|c: char| c.is_control() || c == '/')
     }
 }

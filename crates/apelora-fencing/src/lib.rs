@@ -37,7 +37,6 @@ pub mod recovery;
 pub mod restart_plan;
 pub mod storage_lease;
 pub mod stored_rows;
-pub mod strict_json;
 pub mod time;
 pub mod wait;
 mod way;

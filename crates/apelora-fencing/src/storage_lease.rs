@@ -3,7 +3,6 @@
 //! One sanlock daemon, the observer, reports the leases of all hosts. sanlock's state `DEAD` counts as proof
 //! only if the observer's data is recent and the operator has attested that the member has a watchdog.
 
-mod hosts_file;
 mod owner;
 mod takeover;
 
@@ -16,7 +15,6 @@ use strum::IntoStaticStr;
 use crate::ids::MemberName;
 use crate::time::BootTime;
 
-pub use hosts_file::LeaseConfigError;
 pub use owner::OwnerName;
 pub use takeover::TakeoverLimit;
 

@@ -2,6 +2,7 @@
 
 pub mod edit;
 
+use apelora_fencing_config::parse_bmc_map;
 use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -133,7 +134,7 @@ impl MapCache {
             return parsed.clone();
         }
         self.parse_count += 1;
-        let parsed = BmcMap::parse(&bytes, never_stop).map(Arc::new).map_err(|err| err.to_string());
+        let parsed = parse_bmc_map(&bytes, never_stop).map(Arc::new).map_err(|err| err.to_string());
         self.last = Some((bytes, parsed.clone()));
         parsed
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_fencing::bmc_map::parse_fingerprint;
+use apelora_fencing_config::bmc_map::parse_fingerprint;
 use apelora_http::{Endpoint, LeafCertificate, Trust, pem};
 use apelora_incus::{Client, endpoint};
 pub use apelora_incus::{HealingSetting, IncusError, Member, RefusalKind, TrustedCertificate, View};

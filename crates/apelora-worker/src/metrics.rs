@@ -474,7 +474,9 @@ mod tests {
                 .map(|m| format!(r#""{m}": {{"provider": "lima", "address": "apelora-{m}"}}"#))
                 .collect();
             let text = format!(r#"{{"members": {{{}}}}}"#, entries.join(", "));
-            MapState::Valid(std::sync::Arc::new(BmcMap::parse(text.as_bytes(), &[]).unwrap()))
+            MapState::Valid(std::sync::Arc::new(
+                apelora_fencing_config::parse_bmc_map(text.as_bytes(), &[]).unwrap(),
+            ))
         };
         let metrics = Metrics::new();
         metrics.set_leader(Some(Epoch(7)));

@@ -6,8 +6,10 @@ use std::path::{Path, PathBuf};
 
 use apelora_fencing::Clock;
 use apelora_fencing::storage_lease::{
-    HostRow, HostState, LeaseConfig, LeaseConfigError, LeaseReading, Observer, RecordedLease, TakeoverLimit,
+    HostRow, HostState, LeaseConfig, LeaseReading, Observer, RecordedLease, TakeoverLimit,
 };
+use apelora_fencing_config::hosts_file::LeaseConfigError;
+use apelora_fencing_config::parse_hosts_file;
 use apelora_sanlock::{Daemon, DaemonStatus, Lockspace, LockspaceHost, Membership, SanlockError};
 use tokio::time::Instant;
 
@@ -177,7 +179,7 @@ pub enum LeaseHostsError {
 /// Fails if the file cannot be read or its content is invalid.
 pub fn load_hosts(path: &Path) -> Result<LeaseConfig, LeaseHostsError> {
     let bytes = read_file(path).map_err(|error| LeaseHostsError::Read { path: path.into(), error })?;
-    LeaseConfig::parse(&bytes).map_err(|error| LeaseHostsError::Invalid { path: path.into(), error })
+    parse_hosts_file(&bytes).map_err(|error| LeaseHostsError::Invalid { path: path.into(), error })
 }
 
 /// Reads a file, up to a size limit. Rejects pipes and devices, because reading them might never end.

@@ -6,7 +6,7 @@ const UUID_A: &str = "4c4c4544-0042-4a10-8038-b4c04f5a3332";
 const UUID_B: &str = "61a39523-78f2-11e5-9862-e6402cfc3223";
 
 fn parse(json: &str) -> Result<BmcMap, String> {
-    BmcMap::parse(json.as_bytes(), &["apelora-san".into()]).map_err(|e| e.to_string())
+    super::parse(json.as_bytes(), &["apelora-san".into()]).map_err(|e| e.to_string())
 }
 
 fn members(entries: &[(&str, String)]) -> String {
@@ -291,7 +291,7 @@ fn a_map_may_be_saved_in_any_usual_way() {
         assert_eq!(entry_of(&text), entry_of(&plain), "{text}");
     }
     let utf16: Vec<u8> = format!("\u{feff}{commented}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-    assert_eq!(BmcMap::parse(&utf16, &[]).unwrap().get(&"s1".into()), Some(&entry_of(&plain)));
+    assert_eq!(super::parse(&utf16, &[]).unwrap().get(&"s1".into()), Some(&entry_of(&plain)));
 
     let suites =
         |value: &str| members(&[("s1", ipmi("a", UUID_A, &format!(r#", "cipher_suites": {value}"#)))]);

@@ -3,8 +3,6 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 
-use thiserror::Error;
-
 use super::Provider;
 
 /// The host and port of a BMC.
@@ -22,32 +20,21 @@ enum Host {
 }
 
 /// Why a string is not a valid address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddressError {
     /// The text is empty.
-    #[error("is empty: give a host name or IP address, with `:port` if it is not the usual one")]
     Empty,
     /// The text contains more than host and port: a scheme, user, path or zone.
-    #[error("holds more than a host and a port: leave out user, path and zone")]
     ExtraParts,
     /// The text is a URL of another protocol.
-    #[error(
-        "has a scheme that this provider does not use: Redfish and MAAS use https://, and IPMI ipmi:// or none"
-    )]
     Scheme,
     /// A part of an IPv4 address begins with 0, which some programs read as an octal number.
-    #[error("has numbers that begin with 0, which can mean octal: leave out the leading zeros")]
     LeadingZeros,
     /// The port is invalid.
-    #[error("has a port that is not 1 to 65535")]
     Port,
     /// The host is neither a name nor an IP address.
-    #[error(
-        "has a host that is neither a name nor an IP address (write IPv6 as [fd00::1] or [fd00::1]:port)"
-    )]
     Host,
     /// The IP address is unspecified, broadcast or multicast.
-    #[error("cannot be one BMC's address: it is unspecified, broadcast or multicast")]
     NotUnicast,
 }
 
@@ -241,11 +228,7 @@ mod tests {
             ("[::]:443", AddressError::NotUnicast),
             ("224.0.0.1", AddressError::NotUnicast),
         ] {
-            assert_eq!(
-                Address::parse(text, 443).map_err(|e| e.to_string()),
-                Err(error.to_string()),
-                "{text}"
-            );
+            assert_eq!(Address::parse(text, 443), Err(error), "{text}");
         }
     }
 }

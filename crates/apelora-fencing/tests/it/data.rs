@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use apelora_fencing::MemberName;
-use apelora_fencing::bmc_map::{BmcMap, MapState};
+use apelora_fencing::bmc_map::MapState;
 use apelora_fencing::identity::SystemUuid;
+use apelora_fencing_config::parse_bmc_map;
 
 /// The directory of the recorded cases: `APELORA_TEST_DATA`, or the workspace's `tests/data`.
 pub(crate) fn folder() -> PathBuf {
@@ -49,7 +50,7 @@ pub(crate) fn swapped_lab_map(names: &[MemberName], machines: &[MemberName], edi
 /// Builds a valid BMC map from the JSON text of its entries. Changing `edit` changes only the map's digest.
 pub(crate) fn bmc_map(entries: &[String], edit: usize) -> MapState {
     let json = format!("{{\"members\": {{{}}}}}{}", entries.join(","), " ".repeat(edit));
-    MapState::Valid(Arc::new(BmcMap::parse(json.as_bytes(), &[]).expect("a valid map")))
+    MapState::Valid(Arc::new(parse_bmc_map(json.as_bytes(), &[]).expect("a valid map")))
 }
 
 /// The hardware UUID of server `n`.

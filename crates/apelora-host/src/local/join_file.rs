@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
-use apelora_fencing::bmc_map::parse_fingerprint;
+use apelora_fencing_config::bmc_map::parse_fingerprint;
 use apelora_http::{CertificateSummary, pem};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;

@@ -1,11 +1,12 @@
 //! This host's files, seen as the parts of a shared configuration.
 
+use apelora_fencing_config::parse_bmc_map;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use apelora_fencing::bmc_map::{Access, BmcMap};
-use apelora_fencing::strict_json::plain_json;
+use apelora_fencing_config::strict_json::plain_json;
 use apelora_sharing::{Items, Key};
 use apelora_worker::secret::PASSWORDS_FILE;
 use base64::Engine as _;
@@ -164,7 +165,7 @@ pub(crate) fn needed_files(
 
 /// Returns the CA files that a valid BMC map names.
 pub(crate) fn bmc_ca_files(map: Option<&[u8]>) -> BTreeSet<String> {
-    let map = map.and_then(|map| BmcMap::parse(map, &[]).ok());
+    let map = map.and_then(|map| parse_bmc_map(map, &[]).ok());
     let mut paths = BTreeSet::new();
     for entry in map.iter().flat_map(BmcMap::iter).flat_map(|(_, entry)| entry.with_fallback()) {
         if let Access::Redfish { ca_file, .. } | Access::Maas { ca_file, .. } = &entry.access {

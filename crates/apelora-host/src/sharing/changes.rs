@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use apelora_fencing::bmc_map::{BmcMap, SecretName};
+use apelora_fencing_config::parse_bmc_map;
 use apelora_sharing::restore::supersedes;
 use apelora_sharing::{Database, Host, HostKey, Items, Key, Role, Roster, Version, Wish, with_edits};
 use apelora_worker::bmc_map::edit;
@@ -177,7 +178,7 @@ pub(super) fn renew_incus_url(items: &mut Items, before: &Roster, roster: &Roste
 fn forget_bmc(items: &mut Items, member: &str, installation: &Installation) -> Option<()> {
     let (key, text) = map_file(installation, items)?;
     let text = apelora_text::decode(&text).ok()?;
-    let map = BmcMap::parse(text.as_bytes(), &[]).ok()?;
+    let map = parse_bmc_map(text.as_bytes(), &[]).ok()?;
     let own = map.get(&member.into())?;
     items.insert(key, BASE64_STANDARD.encode(edit::without_entry(&text, member)?));
     let others =

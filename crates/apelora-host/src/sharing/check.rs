@@ -1,5 +1,6 @@
 //! Refuses a configuration that the services could not use. It would stop them on all hosts at once.
 
+use apelora_fencing_config::parse_bmc_map;
 use std::path::{Component, Path};
 use std::process::Command;
 
@@ -87,7 +88,7 @@ pub fn check_files(
         Some((content(after, &key)?, key))
     };
     if let Some((map, key)) = changed("bmc_map") {
-        BmcMap::parse(&map, &[]).map_err(|problem| invalid(&key, &problem))?;
+        parse_bmc_map(&map, &[]).map_err(|problem| invalid(&key, &problem))?;
     }
     if let Some((users, key)) = changed("http_basic_user_file") {
         let text = apelora_text::decode(&users).map_err(|problem| invalid(&key, &problem))?;
@@ -104,7 +105,7 @@ fn has_password(items: &Items, name: &str) -> bool {
 
 /// Finds the members of the BMC map whose passwords are not among `items`, each with that password's name.
 pub fn missing_passwords(installation: &Installation, items: &Items) -> Vec<(String, String)> {
-    let map = map_file(installation, items).and_then(|(_, map)| BmcMap::parse(&map, &[]).ok());
+    let map = map_file(installation, items).and_then(|(_, map)| parse_bmc_map(&map, &[]).ok());
     let needed = map.iter().flat_map(BmcMap::iter).flat_map(|(member, entry)| {
         entry.secrets().map(|name| (member.to_string(), name.as_str().to_owned()))
     });

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use apelora_fencing::bmc_map::BmcMap;
+use apelora_fencing_config::parse_bmc_map;
 use apelora_lease::{Phase, Roster};
 use apelora_server::user_file;
 use apelora_sharing::{Host, Items, Key, Role, edits_between};
@@ -79,7 +80,7 @@ fn accounts(file: &[u8]) -> Option<BTreeMap<String, String>> {
 }
 
 fn bmcs(file: &[u8]) -> Option<BTreeMap<String, String>> {
-    let map = BmcMap::parse(file, &[]).ok()?;
+    let map = parse_bmc_map(file, &[]).ok()?;
     Some(map.iter().map(|(member, entry)| (format!("the BMC of {member}"), entry.digest())).collect())
 }
 

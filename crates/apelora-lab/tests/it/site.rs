@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use apelora_fencing::MemberName;
-use apelora_fencing::bmc_map::BmcMap;
 use apelora_fencing::identity::{ByteOrder, SystemUuid};
+use apelora_fencing_config::parse_bmc_map;
 use apelora_ipmi::{Completion, Credentials, SendReport, Suites, Timers};
 use apelora_lab::incus::InstancePlan;
 use apelora_lab::site::{BmcFault, BmcKind, Site, SiteError, SitePlan};
@@ -257,7 +257,7 @@ async fn a_worker_finds_all_it_needs_in_the_folder() {
     let folder = tempfile::tempdir().unwrap();
     let site = Site::start(SitePlan::demo(&folder.path().join("new"))).await.unwrap();
     let map = std::fs::read(site.bmc_map()).unwrap();
-    let map = BmcMap::parse(&map, &[]).unwrap();
+    let map = parse_bmc_map(&map, &[]).unwrap();
     assert_eq!(map.len(), 4);
     for member in site.cluster().members() {
         assert!(map.get(&MemberName::from(member.as_str())).is_some(), "{member}");

@@ -190,7 +190,7 @@ mod tests {
         });
         let members: serde_json::Map<String, serde_json::Value> = entries.collect();
         let text = serde_json::json!({ "members": members }).to_string();
-        BmcMap::parse(text.as_bytes(), &[]).unwrap()
+        apelora_fencing_config::parse_bmc_map(text.as_bytes(), &[]).unwrap()
     }
 
     /// Returns the mismatch message, if any, for each BMC map entry in `entries`.

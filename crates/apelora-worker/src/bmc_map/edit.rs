@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use apelora_fencing::MemberName;
 use apelora_fencing::bmc_map::{Access, CipherSuite, MapEntry, SecretName};
-use apelora_fencing::strict_json::plain_json;
+use apelora_fencing_config::strict_json::plain_json;
 use apelora_http::CertificateSummary;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -250,7 +250,11 @@ mod tests {
     const IPMI: &str = r#"{"provider": "ipmi", "address": "b2", "user": "a", "secret": "APELORA_BMC_SECRET_S2", "uuid": "61a39523-78f2-11e5-9862-e6402cfc3223", "cipher_suites": [17]}"#;
 
     fn with_s2(map: &str) -> String {
-        let parsed = BmcMap::parse(format!(r#"{{"members": {{"s2": {IPMI}}}}}"#).as_bytes(), &[]).unwrap();
+        let parsed = apelora_fencing_config::parse_bmc_map(
+            format!(r#"{{"members": {{"s2": {IPMI}}}}}"#).as_bytes(),
+            &[],
+        )
+        .unwrap();
         with_entry(map, &"s2".into(), parsed.get(&"s2".into()).unwrap()).unwrap()
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use apelora_fencing::bmc_map::parse_fingerprint;
+use apelora_fencing_config::bmc_map::parse_fingerprint;
 use apelora_http::{LeafCertificate, TrustRules};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;

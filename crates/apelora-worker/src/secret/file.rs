@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::{fmt, io};
 
 use apelora_fencing::bmc_map::SecretName;
-use apelora_fencing::strict_json::{UniqueKeys, locate, plain_json};
+use apelora_fencing_config::strict_json::{UniqueKeys, locate, plain_json};
 use secrecy::{ExposeSecret as _, SecretString};
 use serde::Deserializer as _;
 use serde_json::Value;

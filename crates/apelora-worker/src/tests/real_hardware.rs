@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::bmc_map::BmcMap;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::write::RecordOutcome;
+use apelora_fencing_config::parse_bmc_map;
 use apelora_status::text::Describe as _;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
@@ -48,7 +48,7 @@ impl Hardware {
     }
 
     fn new(map: &[u8], secrets: EnvironmentSecrets, power_off_uuid: Option<String>) -> Self {
-        BmcMap::parse(map, &[]).unwrap_or_else(|err| panic!("the map is refused: {err}"));
+        parse_bmc_map(map, &[]).unwrap_or_else(|err| panic!("the map is refused: {err}"));
         Self {
             map: serde_json::from_slice(map).unwrap(),
             secrets,

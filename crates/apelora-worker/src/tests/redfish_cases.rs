@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::bmc_map::BmcMap;
 use apelora_fencing::write::{FinalRecord, RecordOutcome};
+use apelora_fencing_config::parse_bmc_map;
 use apelora_lab::redfish::TlsVersion;
 use serde_json::{Value, json};
 
@@ -54,7 +54,7 @@ async fn run(case: &Value, version: TlsVersion, factory: &BmcFactory) -> Result<
     if case["mapping"]["system"].is_string() {
         entry["system"] = case["mapping"]["system"].clone();
     }
-    let ended = match BmcMap::parse(json!({"members": {"s1": entry}}).to_string().as_bytes(), &[]) {
+    let ended = match parse_bmc_map(json!({"members": {"s1": entry}}).to_string().as_bytes(), &[]) {
         Ok(map) => Some(fence_in_virtual_time(&providers, &Arc::new(map)).await.record),
         Err(_) => None,
     };

@@ -1,5 +1,6 @@
 //! Simulated BMCs, with their BMC map entries and passwords.
 
+use apelora_fencing_config::parse_bmc_map;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
@@ -212,7 +213,7 @@ pub(crate) fn without_key(entry: &Value, key: &str) -> Value {
 pub(crate) fn map_of<'a>(entries: impl IntoIterator<Item = (&'a str, Value)>) -> Arc<BmcMap> {
     let members: BTreeMap<_, _> = entries.into_iter().collect();
     let text = json!({ "members": members }).to_string();
-    Arc::new(BmcMap::parse(text.as_bytes(), &["apelora-san".to_owned()]).unwrap())
+    Arc::new(parse_bmc_map(text.as_bytes(), &["apelora-san".to_owned()]).unwrap())
 }
 
 /// Creates a target for the member `s1`, with `entry` as its BMC map entry.

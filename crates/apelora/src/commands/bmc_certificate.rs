@@ -1,12 +1,14 @@
 //! `apelora bmc certificate`: shows the certificate of a BMC and pins it in the BMC map.
 
+use apelora_fencing_config::parse_bmc_map;
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::MemberName;
-use apelora_fencing::bmc_map::{Access, Address, BmcMap, MapEntry, parse_fingerprint};
+use apelora_fencing::bmc_map::{Access, Address, BmcMap, MapEntry};
+use apelora_fencing_config::bmc_map::parse_fingerprint;
 use apelora_worker::bmc_map::{MapFile, edit};
 use apelora_worker::{CertificateSummary, fetch_certificate};
 use serde::Serialize;
@@ -207,7 +209,7 @@ fn write_pin(
     let index = redfish_provider(entry).map_or(0, |(index, ..)| index);
     update_file(path, |before| {
         let parse = |text: &str| {
-            BmcMap::parse(text.as_bytes(), lab_vms)
+            parse_bmc_map(text.as_bytes(), lab_vms)
                 .map_err(|error| CommandError::escaped(format!("nothing was written: {error}")))
         };
         if parse(before)?.get(member) != Some(entry) {

@@ -1,6 +1,7 @@
 //! `apelora bmc map`: prints an initial BMC map for the members of the cluster.
 
-use apelora_fencing::bmc_map::{BmcMap, SecretName};
+use apelora_fencing::bmc_map::SecretName;
+use apelora_fencing_config::parse_bmc_map;
 use apelora_worker::bmc_check::ReportedHardware;
 use apelora_worker::bmc_map::edit::one_line;
 use serde_json::{Value, json};
@@ -46,7 +47,7 @@ pub(super) fn run(args: BmcMapArgs, environment: EnvVars) -> Result<(), CommandE
         lines.push(format!("  {}: {}", Value::from(member.as_str()), one_line(&entry)));
     }
     let map = format!("{{\"members\": {{\n{}\n}}}}\n", lines.join(",\n"));
-    BmcMap::parse(map.as_bytes(), &[])
+    parse_bmc_map(map.as_bytes(), &[])
         .map_err(|error| CommandError::escaped(format!("no map can be made: {error}")))?;
     print_raw(&map)
 }

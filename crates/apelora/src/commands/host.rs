@@ -1,12 +1,12 @@
 //! `apelora host`: lists, adds, replaces and removes the hosts that share the configuration.
 
+use apelora_fencing_config::parse_bmc_map;
 use std::io::{self, IsTerminal as _};
 use std::net::SocketAddr;
 use std::process::Command;
 use std::slice;
 use std::time::{Duration, Instant};
 
-use apelora_fencing::bmc_map::BmcMap;
 use apelora_sharing::{HostReport, Role, Wish};
 use apelora_status::Product;
 use apelora_status::foreign_text::shell_quote;
@@ -205,7 +205,7 @@ fn check_seats<'a>(agents: &Agents<'_>, names: impl Iterator<Item = &'a String>)
 
 pub(super) fn has_bmc(files: &Files, joined: &Joined, member: &str) -> bool {
     let map = map_file(&files.installation, joined.version.items());
-    map.and_then(|(_, map)| BmcMap::parse(&map, &[]).ok())
+    map.and_then(|(_, map)| parse_bmc_map(&map, &[]).ok())
         .is_some_and(|map| map.get(&member.into()).is_some())
 }
 

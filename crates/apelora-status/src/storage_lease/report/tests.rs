@@ -1,6 +1,8 @@
+use apelora_fencing::storage_lease::LeaseHost;
+use apelora_fencing_config::parse_hosts_file;
+
 use super::*;
 use crate::storage_lease::fixtures::{config, reading, recorded, row};
-use apelora_fencing::storage_lease::LeaseHost;
 
 type Stored = BTreeMap<MemberName, Vec<RecordedLease>>;
 
@@ -208,6 +210,6 @@ fn the_file_of_the_page_is_valid() {
     let page = page();
     let (_, json) = page.split_once("```json\n").unwrap();
     let (json, _) = json.split_once("```").unwrap();
-    let config = LeaseConfig::parse(json.as_bytes()).unwrap();
+    let config = parse_hosts_file(json.as_bytes()).unwrap();
     assert_eq!((config.members.len(), config.members[&"s3".into()].watchdog), (3, false));
 }

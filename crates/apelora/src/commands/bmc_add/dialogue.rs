@@ -1,11 +1,13 @@
 //! The questions of `apelora bmc add` about one member, and the flags that answer them.
 
+use apelora_fencing_config::bmc_map::{INVALID_UUID, address_problem};
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
-use apelora_fencing::bmc_map::{Access, Address, MapEntry, Provider, parse_fingerprint};
+use apelora_fencing::bmc_map::{Access, Address, MapEntry, Provider};
 use apelora_fencing::identity::SystemUuid;
 use apelora_fencing::{MemberName, ReasonCode};
+use apelora_fencing_config::bmc_map::parse_fingerprint;
 use apelora_worker::fetch_certificate;
 use secrecy::SecretString;
 use tokio::runtime::Runtime;
@@ -94,7 +96,7 @@ impl Flags {
             parse_fingerprint(text).ok_or_else(|| invalid("fingerprint", text, problem))
         };
         let uuid = |text: &String| {
-            SystemUuid::from_any_spelling(text).map_err(|error| invalid("uuid", text, &error.to_string()))
+            SystemUuid::from_any_spelling(text).map_err(|_| invalid("uuid", text, INVALID_UUID))
         };
         // On a terminal, the question reads standard input without showing it.
         let file = args
@@ -244,7 +246,7 @@ impl<'a> Dialogue<'a> {
         };
         // The text is not repeated: a URL may contain a password.
         let address = Address::from_any_spelling(&text, provider)
-            .map_err(|error| Stop::wrong(format!("The address {error}.")))?;
+            .map_err(|error| Stop::wrong(format!("The address {}.", address_problem(error))))?;
         self.address = Some(text);
         Ok((provider, address))
     }
@@ -359,8 +361,8 @@ impl<'a> Dialogue<'a> {
         let question =
             default.as_ref().map_or("Hardware UUID:".to_owned(), |uuid| format!("Hardware UUID [{uuid}]:"));
         let text = self.answer(None, default, &question, "--uuid UUID")?;
-        let uuid =
-            SystemUuid::from_any_spelling(&text).map_err(|error| Stop::wrong(format!("That is {error}.")))?;
+        let uuid = SystemUuid::from_any_spelling(&text)
+            .map_err(|_| Stop::wrong(format!("That is {INVALID_UUID}.")))?;
         Ok(*self.uuid.insert(uuid))
     }
 

@@ -1,12 +1,14 @@
 //! Writes an entry into the BMC map, and its password into the file beside it.
 
+use apelora_fencing_config::parse_bmc_map;
 use std::fs::{self, OpenOptions, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::PathBuf;
 
 use apelora_fencing::MemberName;
-use apelora_fencing::bmc_map::{Access, BmcMap, MapEntry, MapError, SecretName};
+use apelora_fencing::bmc_map::{Access, BmcMap, MapEntry, SecretName};
+use apelora_fencing_config::bmc_map::MapError;
 use apelora_worker::bmc_map::edit;
 use apelora_worker::secret::{Passwords, SecretSource as _};
 use secrecy::{ExposeSecret as _, SecretString};
@@ -57,7 +59,7 @@ impl Files {
     /// Reads the map as it is now.
     pub(super) fn map(&self) -> Result<BmcMap, CommandError> {
         let text = apelora_text::read_file(&self.map, MAP_MAX).map_err(at(&self.map))?;
-        BmcMap::parse(text.as_bytes(), &self.lab_vms).map_err(at(&self.map))
+        parse_bmc_map(text.as_bytes(), &self.lab_vms).map_err(at(&self.map))
     }
 
     /// Returns a map that has only `entry`. Fails if a value is not allowed in a map.
@@ -73,7 +75,7 @@ impl Files {
     ) -> Result<(String, BmcMap), Stop> {
         let text = edit::with_entry(text, member, entry)
             .ok_or_else(|| Stop::wrong("The BMC map cannot be read."))?;
-        let map = BmcMap::parse(text.as_bytes(), &self.lab_vms).map_err(|error| match error {
+        let map = parse_bmc_map(text.as_bytes(), &self.lab_vms).map_err(|error| match error {
             MapError::Entry { key, problem, .. } => Stop::wrong(format!("`{key}` {problem}.")),
             error => Stop::wrong(format!("The BMC map would be invalid: {error}.")),
         })?;

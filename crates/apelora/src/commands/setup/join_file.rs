@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use apelora_fencing::bmc_map::BmcMap;
+use apelora_fencing_config::parse_bmc_map;
 use apelora_server::user_file;
 use serde_json::json;
 
@@ -97,7 +97,7 @@ fn losses(join: &JoinFile, host: &Host) -> Option<String> {
     let own = |path| host.files.get(&path).map(|file| file.content.as_slice()).unwrap_or_default();
     let new = |setting| join.named_by(setting, &host.installation).map(|file| file.content);
     let (mut lost, mut added) = (Vec::new(), Vec::new());
-    let map = |bytes: &[u8]| BmcMap::parse(bytes, &[]).ok();
+    let map = |bytes: &[u8]| parse_bmc_map(bytes, &[]).ok();
     if let (Some(own), Some(new)) = (map(own(host.map_file())), new("bmc_map").as_deref().and_then(map)) {
         let members = own.iter().filter(|(member, entry)| new.get(member) != Some(entry));
         lost.extend(members.map(|(member, _)| format!("the BMC of {member}")));
