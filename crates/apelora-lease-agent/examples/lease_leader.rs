@@ -2,6 +2,7 @@
 //!
 //! `lease_leader ROSTER [--arm MEMBER | --bar MEMBER]...` gives the orders once, and prints the agents' reports as JSON.
 
+use apelora_status::text::Describe as _;
 use std::error::Error;
 use std::io::{self, Write as _};
 use std::net::{IpAddr, UdpSocket};
@@ -17,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let (file, options) = arguments.split_first().ok_or(USAGE)?;
-    let roster = Roster::parse(&std::fs::read_to_string(file)?)?;
+    let roster = Roster::parse(&std::fs::read_to_string(file)?).map_err(|error| error.describe())?;
     let mut round = ask(&roster, &Orders::default())?;
 
     let (mut armed, mut bars) = (Vec::new(), Vec::new());

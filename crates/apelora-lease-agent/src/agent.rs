@@ -1,5 +1,6 @@
 //! The agent's loop: feeds the machine with the time, the roster's file, datagrams and what it finds on the host.
 
+use apelora_status::text::ValveText as _;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 

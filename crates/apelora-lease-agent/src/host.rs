@@ -1,5 +1,7 @@
 //! Carries out what the agent's machine decides.
 
+use apelora_lease::OwnHindrance;
+use apelora_status::text::hindrance_text;
 use std::time::Duration;
 
 use apelora_lease::agent::Stored;
@@ -123,5 +125,9 @@ impl Host for ThisHost<'_> {
             let refused = power::end_boot(self.paths, "the other members have barred this boot").err();
             notice::log_change(&mut self.reboot_error, refused);
         }
+    }
+
+    fn hindrance_text(&self, hindrance: OwnHindrance) -> &'static str {
+        hindrance_text(hindrance)
     }
 }

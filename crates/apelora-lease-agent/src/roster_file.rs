@@ -1,5 +1,6 @@
 //! Reads the roster's file, and finds this host in it.
 
+use apelora_status::text::Describe as _;
 use std::fs::File;
 use std::io::Read as _;
 
@@ -17,7 +18,7 @@ pub fn read(paths: &Paths) -> Result<Option<Roster>> {
     let parsed = match File::open(&path).and_then(|file| file.take(MAX_LEN).read_to_string(&mut text)) {
         Err(_) if paths::is_missing(&path) => return Ok(None),
         Err(error) => Err(error.to_string()),
-        Ok(_) => Roster::parse(&text).map_err(|error| error.to_string()),
+        Ok(_) => Roster::parse(&text).map_err(|error| error.describe()),
     };
     parsed
         .map(Some)

@@ -30,6 +30,17 @@ pub trait Host {
     fn let_incus_start(&mut self);
     /// Restarts the host at once. A shutdown would send the queued writes.
     fn reboot(&mut self);
+    /// Returns the text that a report carries for `hindrance`.
+    fn hindrance_text(&self, hindrance: OwnHindrance) -> &'static str;
+}
+
+/// A reason not to arm that the agent finds itself. Its host finds the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OwnHindrance {
+    /// The agent cannot store its state.
+    DiskBroken,
+    /// A peer has barred the current boot of this released member.
+    BootBarred,
 }
 
 /// The state on disk. Renewals do not change it.
@@ -321,7 +332,7 @@ impl Agent {
                 if let Some(order) = order {
                     self.on_order(now, order, host);
                 }
-                Some(Message::Report(*nonce, self.report(now)))
+                Some(Message::Report(*nonce, self.report(now, host)))
             }
             Message::Ping(nonce) => Some(Message::Pong(*nonce)),
             _ => None,
@@ -392,11 +403,11 @@ impl Agent {
     }
 
     /// What the agent tells the leader.
-    pub fn report(&self, now: Time) -> Report {
+    pub fn report(&self, now: Time, host: &impl Host) -> Report {
         let hindrance = if self.is_disk_broken {
-            Some("its agent cannot write to its disk; free some space there, or repair the disk")
+            Some(host.hindrance_text(OwnHindrance::DiskBroken))
         } else if self.is_refused {
-            Some("a peer has barred its current boot; reboot it")
+            Some(host.hindrance_text(OwnHindrance::BootBarred))
         } else {
             self.hindrance.as_deref()
         };

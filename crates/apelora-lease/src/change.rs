@@ -57,12 +57,39 @@ pub enum Step {
     /// Share a new generation: the wanted one on trial, or else one that is off.
     Replace,
     /// Fail with these causes. The lease goes back to on from a release, and to off from a trial.
-    Refuse(Vec<String>),
+    Refuse(Vec<Cause>),
+}
+
+/// Why a change is refused. Each variant that is about a member begins with its name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// The text of [`Facts::recovery`].
+    Recovery(String),
+    /// The member does not answer on this port during the trial.
+    Unreachable(String, u16),
+    /// The member does not answer on this port, so its release is unconfirmed.
+    ReleaseUnconfirmed(String, u16),
+    /// The member lacks the newest roster.
+    RosterOutdated(String),
+    /// The member is barred, and its agent answers.
+    Barred(String),
+    /// The member is barred, and its agent does not answer.
+    BarredAndUnreachable(String),
+    /// The member is not released, and reports this valve.
+    NotReleased(String, Valve),
+    /// The member gets no answer from these peers on this port.
+    PeersUnheard(String, Vec<String>, u16),
+    /// The member reports this valve during the trial.
+    WrongValve(String, Valve),
+    /// The member reports this hindrance.
+    Hindered(String, String),
+    /// A member does not answer, which an address that belongs to another member would explain.
+    AddressMayBeTaken,
 }
 
 /// Returns the next step towards `wanted`.
 pub fn next(wanted: Wanted, facts: &Facts) -> Step {
-    let refusal = facts.recovery.clone().map(|cause| Step::Refuse(vec![cause]));
+    let refusal = facts.recovery.clone().map(|cause| Step::Refuse(vec![Cause::Recovery(cause)]));
     let Some((roster, round)) = &facts.present else {
         return if wanted == Wanted::Off { Step::Done } else { refusal.unwrap_or(Step::Replace) };
     };
@@ -88,42 +115,14 @@ fn remaining<'a>(round: &'a Round, facts: &Facts) -> impl Iterator<Item = (&'a s
     round.members().filter(|(name, _)| !facts.gone.contains(*name) && !facts.off.contains(*name))
 }
 
-fn silent(name: &str, roster: &Roster) -> String {
-    format!(
-        "{name} does not answer on the UDP port {}: open that port between all hosts, and see `systemctl status \
-         apelora-lease` there",
-        roster.port
-    )
-}
-
-fn silent_or_failed(name: &str, roster: &Roster) -> String {
-    format!(
-        "{}. Only its own agent can confirm its release, so install the package again if it was removed. If it has \
-         failed, wait until it is proven off, or use `apelora member confirm-off {name}`",
-        silent(name, roster)
-    )
-}
-
-fn behind(name: &str) -> String {
-    format!(
-        "{name} lacks the newest roster: see `apelora host list`, and start `apelora-agent` there. If it is gone for \
-         good, take it out with `incus cluster remove`"
-    )
-}
-
-/// Names the way past a bar; `None` if the member has none, or its agent shows that the barred boot is over.
-fn barred(name: &str, round: &Round) -> Option<String> {
-    let way = match round.report(name).map(|report| report.valve) {
-        valve if valve != Some(Valve::Barred) && !round.standing(name).is_barred() => return None,
-        Some(Valve::NotEnrolled) => return None,
-        Some(_) => "Reboot it with `reboot -f -n`".to_owned(),
-        None => format!(
-            "If it has failed, wait until it is proven off, or use `apelora member confirm-off {name}`. If it was \
-             reinstalled, let it join with `apelora host add {name}`. Otherwise reboot it, or take it out with `incus \
-             cluster remove`"
-        ),
-    };
-    Some(format!("{name} is barred. {way}"))
+/// Reports a member's bar; `None` if the member has none, or its agent shows that the barred boot is over.
+fn barred(name: &str, round: &Round) -> Option<Cause> {
+    match round.report(name).map(|report| report.valve) {
+        valve if valve != Some(Valve::Barred) && !round.standing(name).is_barred() => None,
+        Some(Valve::NotEnrolled) => None,
+        Some(_) => Some(Cause::Barred(name.to_owned())),
+        None => Some(Cause::BarredAndUnreachable(name.to_owned())),
+    }
 }
 
 /// A change that is bound to be refused must not take the protection away meanwhile.
@@ -133,9 +132,9 @@ fn before_release(roster: &Roster, round: &Round, facts: &Facts) -> Step {
         return Step::Refuse(bars);
     }
     let fault = |(name, report): (&str, Option<&Report>)| match report {
-        None => Some(silent_or_failed(name, roster)),
+        None => Some(Cause::ReleaseUnconfirmed(name.to_owned(), roster.port)),
         // Its word from an earlier attempt must not count for this one.
-        Some(report) => (report.phase != Phase::On).then(|| behind(name)),
+        Some(report) => (report.phase != Phase::On).then(|| Cause::RosterOutdated(name.to_owned())),
     };
     match Vec::from_iter(remaining(round, facts).filter_map(fault)) {
         causes if causes.is_empty() => Step::Enter(Phase::Releasing),
@@ -146,16 +145,12 @@ fn before_release(roster: &Roster, round: &Round, facts: &Facts) -> Step {
 
 fn after_release(roster: &Roster, round: &Round, facts: &Facts) -> Step {
     let fault = |(name, report): (&str, Option<&Report>)| match report {
-        None => Some(silent_or_failed(name, roster)),
+        None => Some(Cause::ReleaseUnconfirmed(name.to_owned(), roster.port)),
         Some(report) if report.phase != Phase::Releasing || !facts.installed.contains(name) => {
-            Some(behind(name))
+            Some(Cause::RosterOutdated(name.to_owned()))
         }
         Some(report) if report.allows_new_roster() => None,
-        Some(report) => Some(format!(
-            "{name} is not released, and its valve is: {}. It can release once it hears the others and its disk works; \
-             see `journalctl -u apelora-lease` there. Otherwise reboot it with `reboot -f -n`",
-            report.valve.text()
-        )),
+        Some(report) => Some(Cause::NotReleased(name.to_owned(), report.valve)),
     };
     let causes: Vec<_> = remaining(round, facts).filter_map(fault).collect();
     // A member whose word is not needed may still run, and only the old peers can release it.
@@ -174,23 +169,19 @@ fn after_release(roster: &Roster, round: &Round, facts: &Facts) -> Step {
 /// A member with a hindrance stays unarmed, but is a witness for the others. So it fails no trial, unless all do.
 fn after_trial(roster: &Roster, round: &Round, waited: Duration) -> Step {
     let fault = |(name, report): (&str, Option<&Report>)| {
-        let Some(report) = report else { return Some(silent(name, roster)) };
-        let unheard: Vec<_> = round.unheard_by(name).filter(|peer| round.report(peer).is_some()).collect();
+        let Some(report) = report else { return Some(Cause::Unreachable(name.to_owned(), roster.port)) };
+        let unheard = round.unheard_by(name).filter(|peer| round.report(peer).is_some());
+        let unheard: Vec<_> = unheard.map(str::to_owned).collect();
         match report.valve {
             Valve::Released if unheard.is_empty() => None,
-            Valve::Released => Some(format!(
-                "{name} does not hear {}: open the UDP port {} between them",
-                unheard.join(", "),
-                roster.port
-            )),
-            valve => {
-                Some(format!("{name} cannot take part, because its valve is: {}. Reboot it", valve.text()))
-            }
+            Valve::Released => Some(Cause::PeersUnheard(name.to_owned(), unheard, roster.port)),
+            valve => Some(Cause::WrongValve(name.to_owned(), valve)),
         }
     };
     let mut causes: Vec<_> = round.members().filter_map(fault).collect();
     let hindered = round.members().filter_map(|(name, report)| Some((name, report?.hindrance.as_ref()?)));
-    let hindrances: Vec<_> = hindered.map(|(name, why)| format!("{name} cannot arm: {why}")).collect();
+    let hindrances: Vec<_> =
+        hindered.map(|(name, why)| Cause::Hindered(name.to_owned(), why.clone())).collect();
     if waited < TRIAL_TIME && !(causes.is_empty() && hindrances.is_empty()) {
         return Step::Wait;
     }
@@ -200,9 +191,7 @@ fn after_trial(roster: &Roster, round: &Round, waited: Duration) -> Step {
     causes.extend(hindrances);
     // An agent that finds addresses of two members on its host takes no seat.
     if !round.is_complete() && roster.members.iter().any(|member| member.addresses.len() > 1) {
-        causes.push(
-            "a member also stays silent if --member-address has given its address to another".to_owned(),
-        );
+        causes.push(Cause::AddressMayBeTaken);
     }
     Step::Refuse(causes)
 }

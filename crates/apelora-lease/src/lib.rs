@@ -25,7 +25,7 @@ pub mod wire;
 
 use std::time::Duration;
 
-pub use agent::{Agent, Host};
+pub use agent::{Agent, Host, OwnHindrance};
 pub use closure::Closure;
 pub use message::{Message, Reboot, Report, Valve};
 pub use roster::{Phase, Roster, Seat};

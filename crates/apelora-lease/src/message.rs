@@ -112,22 +112,6 @@ pub enum Valve {
     NotEnrolled,
 }
 
-impl Valve {
-    /// The state in words.
-    pub const fn text(self) -> &'static str {
-        match self {
-            Self::Released => "released",
-            Self::Open => "armed, open",
-            Self::Releasing => "being released",
-            Self::Closed => "CLOSED",
-            Self::Barred => "CLOSED, barred",
-            Self::HoldsIncus => "holding Incus back",
-            Self::OpenedByHand => "opened by hand",
-            Self::NotEnrolled => "not enrolled",
-        }
-    }
-}
-
 /// When a barred member reboots by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reboot {

@@ -6,7 +6,6 @@ use std::net::IpAddr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
 /// The roster's file, which the hosts share.
 pub const ROSTER_FILE: &str = "/etc/apelora/network-lease.json";
@@ -62,22 +61,17 @@ pub struct Member {
 }
 
 /// Why a roster cannot be used.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RosterError {
     /// The text is not a roster. The position does not repeat the key.
-    #[error("it is not a roster (line {0}, column {1})")]
     Syntax(usize, usize),
     /// It has too few or too many members.
-    #[error("the network lease needs {MIN_MEMBERS} to {MAX_MEMBERS} members, not {0}")]
     Size(usize),
     /// A member has no address.
-    #[error("{0:?} has no address")]
     NoAddress(String),
     /// A name or an address occurs twice.
-    #[error("{0:?} occurs twice")]
     Repeated(String),
     /// A port is 0.
-    #[error("0 is not a port")]
     Port,
 }
 
@@ -192,6 +186,6 @@ impl TryFrom<String> for Key {
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let bytes = STANDARD.decode(text).ok().and_then(|bytes| bytes.try_into().ok());
-        bytes.map(Self).ok_or("a key is 32 bytes in Base64")
+        bytes.map(Self).ok_or("invalid key")
     }
 }

@@ -7,12 +7,14 @@ mod obstacle;
 mod reason;
 mod restart;
 mod restart_plan;
+mod roster;
 
 pub use audit::{ProofText, with_bar_refusal};
 pub use network_lease::{UnarmedText, ValveGapText};
 pub use obstacle::ObstacleText;
 pub use reason::{ReasonText, fill_in_member};
 pub use restart_plan::{StayText, instance_label};
+pub use roster::{ValveText, hindrance_text};
 
 /// Converts a value of the safety core to text for operators. It replaces `Display`, which only the core could implement.
 pub trait Describe {

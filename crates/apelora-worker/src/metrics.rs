@@ -428,7 +428,6 @@ impl Metrics {
 
 #[cfg(test)]
 mod tests {
-    use apelora_fencing::bmc_map::BmcMap;
 
     use super::*;
 

@@ -1,5 +1,6 @@
 //! Reads the roster of the network lease, and asks its agents over UDP.
 
+use apelora_status::text::Describe as _;
 use std::fmt::Debug;
 use std::future::pending;
 use std::io::{self, Read as _};
@@ -80,9 +81,9 @@ pub fn read_roster(path: &Path) -> Result<Option<Roster>, String> {
             "the roster {path} cannot be read: {error}; it must be a file that root and the group apelora-worker \
              may read, so commands need root"
         )),
-        Ok(_) => Roster::parse(&String::from_utf8_lossy(&bytes))
-            .map(Some)
-            .map_err(|error| format!("the roster {path} is invalid: {error}; copy it from another host")),
+        Ok(_) => Roster::parse(&String::from_utf8_lossy(&bytes)).map(Some).map_err(|error| {
+            format!("the roster {path} is invalid: {}; copy it from another host", error.describe())
+        }),
     }
 }
 

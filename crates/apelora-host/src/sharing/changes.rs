@@ -2,10 +2,11 @@
 
 use std::net::SocketAddr;
 
-use apelora_fencing::bmc_map::{BmcMap, SecretName};
+use apelora_fencing::bmc_map::SecretName;
 use apelora_fencing_config::parse_bmc_map;
 use apelora_sharing::restore::supersedes;
 use apelora_sharing::{Database, Host, HostKey, Items, Key, Role, Roster, Version, Wish, with_edits};
+use apelora_status::text::Describe as _;
 use apelora_worker::bmc_map::edit;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -70,7 +71,7 @@ pub(super) fn admitted(
         None => None,
     };
     if let Some(text) = &applicant.network_lease_end {
-        let end = apelora_lease::Roster::parse(text).map_err(|problem| problem.to_string())?;
+        let end = apelora_lease::Roster::parse(text).map_err(|problem| problem.describe())?;
         if network_lease::needs_end(network_lease::roster_of(version)?.as_ref(), &end)? {
             items.insert(Key::NetworkLease, text.clone());
         }
@@ -96,7 +97,7 @@ pub(super) fn changed(
             };
         }
         Change::NetworkLease(text) => {
-            let after = apelora_lease::Roster::parse(text).map_err(|problem| problem.to_string())?;
+            let after = apelora_lease::Roster::parse(text).map_err(|problem| problem.describe())?;
             network_lease::check_step(network_lease::roster_of(version)?.as_ref(), &after)?;
             return Ok(with_edits(version.items(), &[(Key::NetworkLease, Some(text.clone()))].into()));
         }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use apelora_fencing::bmc_map::BmcMap;
 use apelora_fencing_config::parse_bmc_map;
 use apelora_lease::{Phase, Roster};
 use apelora_server::user_file;

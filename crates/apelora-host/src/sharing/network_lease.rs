@@ -5,6 +5,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 
 use apelora_lease::{Phase, Roster};
 use apelora_sharing::{Key, Version};
+use apelora_status::text::Describe as _;
 
 use super::state::{Joined, State};
 use crate::command_error::CommandError;
@@ -18,6 +19,7 @@ pub const FILE: &str = "network-lease.json";
 pub fn roster_of(version: &Version) -> Result<Option<Roster>, String> {
     match version.items().get(&Key::NetworkLease) {
         Some(text) => Roster::parse(text).map(Some).map_err(|problem| {
+            let problem = problem.describe();
             format!(
                 "the roster of the network lease cannot be used: {problem}. Install the newest Apelora here"
             )

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use apelora_lease::agent::{Found, Stored};
 use apelora_lease::roster::{DEFAULT_PORT, Key, Member};
 use apelora_lease::wire::LEADER;
-use apelora_lease::{Agent, Host, Message, Orders, Phase, Roster, Round, Seat, Time, Valve};
+use apelora_lease::{Agent, Host, Message, Orders, OwnHindrance, Phase, Roster, Round, Seat, Time, Valve};
+use apelora_status::text::hindrance_text;
 use tokio::time::Instant;
 
 use crate::incus::{Cluster, ClusterError};
@@ -83,6 +84,10 @@ impl Host for SimulatedHost {
 
     fn reboot(&mut self) {
         self.reboots = true;
+    }
+
+    fn hindrance_text(&self, hindrance: OwnHindrance) -> &'static str {
+        hindrance_text(hindrance)
     }
 }
 

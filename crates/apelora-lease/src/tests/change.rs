@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use crate::change::{Facts, OPEN_VSWITCH_IS_NEW, Step, TRIAL_TIME, Wanted, next};
+use crate::change::{Cause, Facts, OPEN_VSWITCH_IS_NEW, Step, TRIAL_TIME, Wanted, next};
 use crate::message::{OwnRecord, Quote, Record};
 use crate::roster::Member;
 use crate::{Phase, Report, Roster, Round, Valve};
@@ -52,16 +52,20 @@ fn names(names: &[&str]) -> BTreeSet<String> {
     names.iter().map(ToString::to_string).collect()
 }
 
+fn s3() -> String {
+    "s3".to_owned()
+}
+
 fn late(facts: &Facts) -> Facts {
     Facts { waited: TRIAL_TIME, ..facts.clone() }
 }
 
-/// Asserts that the command waits at first, and then refuses with these words.
+/// Asserts that the command waits at first, and then refuses with this cause.
 #[track_caller]
-fn assert_fails(wanted: Wanted, facts: &Facts, words: &str) {
+fn assert_fails(wanted: Wanted, facts: &Facts, cause: &Cause) {
     assert_eq!(next(wanted, facts), Step::Wait);
     let step = next(wanted, &late(facts));
-    assert!(matches!(&step, Step::Refuse(causes) if causes.concat().contains(words)), "{step:?}");
+    assert!(matches!(&step, Step::Refuse(causes) if causes.contains(cause)), "{step:?}");
 }
 
 #[test]
@@ -91,20 +95,21 @@ fn enable_makes_a_new_roster_for_a_host_with_open_vswitch_and_for_no_other_hindr
 #[test]
 fn nobody_gets_a_new_key_until_every_remaining_member_has_confirmed_its_release() {
     let armed = [Valve::Open, Valve::Releasing, Valve::Closed, Valve::Barred];
-    let mut cases = Vec::from(armed.map(|valve| (with_valve(Phase::Releasing, valve), "s3 is not released")));
+    let mut cases =
+        Vec::from(armed.map(|valve| (with_valve(Phase::Releasing, valve), Cause::NotReleased(s3(), valve))));
     let unwished = |report| Some(Report { phase: Phase::On, is_wished_armed: false, ..report });
     cases.extend([
-        (with_s3(Phase::Releasing, |_| None), "s3 does not answer"),
-        (with_s3(Phase::Releasing, unwished), "s3 lacks the newest roster"),
-        (Facts { installed: names(&["s1", "s2"]), ..facts(Phase::Releasing) }, "s3 lacks the newest roster"),
+        (with_s3(Phase::Releasing, |_| None), Cause::ReleaseUnconfirmed(s3(), 1)),
+        (with_s3(Phase::Releasing, unwished), Cause::RosterOutdated(s3())),
+        (Facts { installed: names(&["s1", "s2"]), ..facts(Phase::Releasing) }, Cause::RosterOutdated(s3())),
     ]);
-    for (facts, words) in cases {
+    for (facts, cause) in cases {
         for wanted in [Wanted::Off, Wanted::Other] {
-            assert_fails(wanted, &facts, words);
+            assert_fails(wanted, &facts, &cause);
             assert_fails(
                 wanted,
                 &Facts { off: names(&["s2"]), gone: names(&["s1"]), ..facts.clone() },
-                words,
+                &cause,
             );
             assert_eq!(next(wanted, &late(&Facts { off: names(&["s3"]), ..facts.clone() })), Step::Replace);
             assert_eq!(next(wanted, &late(&Facts { gone: names(&["s3"]), ..facts.clone() })), Step::Replace);
@@ -122,9 +127,9 @@ fn a_member_that_has_left_gets_time_to_release_only_if_it_runs() {
 #[test]
 fn the_protection_stays_if_a_member_could_not_confirm() {
     let outdated = with_s3(Phase::On, |report| Some(Report { phase: Phase::Releasing, ..report }));
-    assert_fails(Wanted::Off, &outdated, "s3 lacks the newest roster");
+    assert_fails(Wanted::Off, &outdated, &Cause::RosterOutdated(s3()));
     let facts = with_s3(Phase::On, |_| None);
-    assert_fails(Wanted::Off, &facts, "`apelora member confirm-off s3`");
+    assert_fails(Wanted::Off, &facts, &Cause::ReleaseUnconfirmed(s3(), 1));
     assert_eq!(next(Wanted::Off, &Facts { off: names(&["s3"]), ..facts }), Step::Enter(Phase::Releasing));
 }
 
@@ -132,20 +137,18 @@ fn the_protection_stays_if_a_member_could_not_confirm() {
 fn a_recovery_or_a_bar_stops_a_change() {
     for facts in [Facts::default(), facts(Phase::On), facts(Phase::Releasing)] {
         let facts = Facts { recovery: Some("s2 is recovered".into()), ..facts };
-        assert_eq!(next(Wanted::Other, &facts), Step::Refuse(vec!["s2 is recovered".into()]));
-    }
-    for (valve, way) in [
-        (Some(Valve::Barred), "Reboot it"),
-        (Some(Valve::Closed), "Reboot it"),
-        (Some(Valve::OpenedByHand), "Reboot it"),
-        (None, "confirm-off s3"),
-        (None, "host add s3"),
-    ] {
-        let step = next(Wanted::Off, &with_bar(valve));
-        assert!(
-            matches!(&step, Step::Refuse(causes) if causes[0].starts_with("s3 is barred") && causes[0].contains(way)),
-            "{step:?}"
+        assert_eq!(
+            next(Wanted::Other, &facts),
+            Step::Refuse(vec![Cause::Recovery("s2 is recovered".into())])
         );
+    }
+    for (valve, cause) in [
+        (Some(Valve::Barred), Cause::Barred(s3())),
+        (Some(Valve::Closed), Cause::Barred(s3())),
+        (Some(Valve::OpenedByHand), Cause::Barred(s3())),
+        (None, Cause::BarredAndUnreachable(s3())),
+    ] {
+        assert_eq!(next(Wanted::Off, &with_bar(valve)), Step::Refuse(vec![cause]));
     }
     let interrupted = Facts { recovery: Some(String::new()), ..facts(Phase::Releasing) };
     assert_eq!(next(Wanted::Same, &interrupted), Step::Enter(Phase::On));
@@ -171,13 +174,17 @@ fn a_trial_passes_only_if_every_member_takes_part_and_one_can_arm() {
         Some(report)
     };
     let hindered = |report| Some(Report { hindrance: Some("nft is missing".into()), ..report });
-    assert_fails(same, &with_s3(Phase::Trial, |_| None), "s3 does not answer on the UDP port 1");
-    assert_fails(same, &with_s3(Phase::Trial, deaf), "s3 does not hear s1");
-    assert_fails(same, &with_valve(Phase::Trial, Valve::NotEnrolled), "s3 cannot take part");
+    assert_fails(same, &with_s3(Phase::Trial, |_| None), &Cause::Unreachable(s3(), 1));
+    assert_fails(same, &with_s3(Phase::Trial, deaf), &Cause::PeersUnheard(s3(), vec!["s1".into()], 1));
+    assert_fails(
+        same,
+        &with_valve(Phase::Trial, Valve::NotEnrolled),
+        &Cause::WrongValve(s3(), Valve::NotEnrolled),
+    );
     assert_fails(
         same,
         &facts_with(Phase::Trial, |_, report| hindered(report)),
-        "s1 cannot arm: nft is missing",
+        &Cause::Hindered("s1".into(), "nft is missing".into()),
     );
 
     let one = with_s3(Phase::Trial, hindered);
@@ -188,7 +195,7 @@ fn a_trial_passes_only_if_every_member_takes_part_and_one_can_arm() {
 fn a_failed_trial_with_a_second_network_names_the_option() {
     let mut facts = with_s3(Phase::Trial, |_| None);
     facts.present.as_mut().unwrap().0.members[0].addresses.push([10, 0, 1, 3].into());
-    assert_fails(Wanted::Same, &facts, "--member-address");
+    assert_fails(Wanted::Same, &facts, &Cause::AddressMayBeTaken);
 }
 
 #[test]
@@ -210,5 +217,5 @@ fn enable_refuses_while_a_member_is_barred_although_its_witness_was_rolled_back(
         })
     });
     let step = next(Wanted::Same, &facts);
-    assert!(matches!(&step, Step::Refuse(causes) if causes[0].starts_with("s3 is barred")), "{step:?}");
+    assert!(matches!(&step, Step::Refuse(causes) if causes[0] == Cause::Barred(s3())), "{step:?}");
 }

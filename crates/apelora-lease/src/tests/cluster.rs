@@ -191,7 +191,7 @@ impl Cluster {
     }
 
     pub fn report(&mut self, seat: usize) -> Report {
-        self.with_agent(seat, |agent, now, _| agent.report(now)).expect("the agent runs")
+        self.with_agent(seat, |agent, now, host| agent.report(now, host)).expect("the agent runs")
     }
 
     pub fn valves(&mut self) -> Vec<Valve> {

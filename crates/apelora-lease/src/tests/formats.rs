@@ -151,11 +151,15 @@ fn the_largest_report_fits_into_a_datagram() {
             let ask = Ask { boot, turn: boot, stamp: Time::ZERO, is_endless: false };
             agent.on_message(Time::ZERO, seat, &Message::Ask(ask), &mut server);
         }
-        let order = Order { quote: agent.report(Time::ZERO).quote, wish: None, bars: vec![(seat, MAX_BOOT)] };
+        let order = Order {
+            quote: agent.report(Time::ZERO, &server).quote,
+            wish: None,
+            bars: vec![(seat, MAX_BOOT)],
+        };
         agent.on_message(Time::ZERO, LEADER, &Message::Check(0, Some(order)), &mut server);
     }
     for now in [secs(u32::MAX.into()), Time::MAX] {
-        let mut report = agent.report(now);
+        let mut report = agent.report(now, &server);
         assert!(
             report.peers[1..]
                 .iter()
@@ -192,23 +196,23 @@ fn a_roster_is_read_as_editors_and_later_versions_write_it() {
 #[test]
 fn a_faulty_roster_is_refused_with_its_fault() {
     let cases = [
-        (roster(2, 1, Phase::On).to_text(), "the network lease needs 3 to 50 members, not 2"),
-        (roster(51, 1, Phase::Trial).to_text(), "the network lease needs 3 to 50 members, not 51"),
-        (ROSTER.replace("\"192.0.2.2\"", ""), "\"m1\" has no address"),
-        (ROSTER.replace("m2", "m0"), "\"m0\" occurs twice"),
-        (ROSTER.replace("2.3", "2.1"), "\"192.0.2.1\" occurs twice"),
-        (ROSTER.replace("7386", "0"), "0 is not a port"),
-        (ROSTER.replace("7386", "7386, \"open_ports\": [179, 0]"), "0 is not a port"),
-        (String::new(), "it is not a roster (line 1, column 0)"),
+        (roster(2, 1, Phase::On).to_text(), RosterError::Size(2)),
+        (roster(51, 1, Phase::Trial).to_text(), RosterError::Size(51)),
+        (ROSTER.replace("\"192.0.2.2\"", ""), RosterError::NoAddress("m1".into())),
+        (ROSTER.replace("m2", "m0"), RosterError::Repeated("m0".into())),
+        (ROSTER.replace("2.3", "2.1"), RosterError::Repeated("192.0.2.1".into())),
+        (ROSTER.replace("7386", "0"), RosterError::Port),
+        (ROSTER.replace("7386", "7386, \"open_ports\": [179, 0]"), RosterError::Port),
+        (String::new(), RosterError::Syntax(1, 0)),
     ];
     for (text, fault) in cases {
-        assert_eq!(Roster::parse(&text).unwrap_err().to_string(), fault);
+        assert_eq!(Roster::parse(&text), Err(fault));
     }
     for (right, wrong, line) in
         [("\"on\"", "\"of\"", 2), ("7386", "65536", 2), ("AQE=", "AQ==", 2), ("2.2", "2", 5)]
     {
         let error = Roster::parse(&ROSTER.replace(right, wrong)).unwrap_err();
-        assert!(matches!(error, RosterError::Syntax(at, _) if at == line), "{wrong}: {error}");
+        assert!(matches!(error, RosterError::Syntax(at, _) if at == line), "{wrong}: {error:?}");
     }
 }
 

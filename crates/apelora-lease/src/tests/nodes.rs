@@ -181,7 +181,7 @@ impl Nodes {
         let (seat, mut server) = (if is_watched { WATCHED } else { PEER }, Server::default());
         let mut agent = server.start_agent(NOW, &self.roster((1, Phase::Trial)), Some(seat)).unwrap();
         agent.on_roster(NOW, &self.roster((1, Phase::On)), Some(seat), &mut server);
-        let order = Order { quote: agent.report(NOW).quote, wish: Some(true), bars: Vec::new() };
+        let order = Order { quote: agent.report(NOW, &server).quote, wish: Some(true), bars: Vec::new() };
         agent.on_message(NOW, LEADER, &Message::Check(0, Some(order)), &mut server);
         self.id(Node { seat, server, agent: Some(agent), file: (1, Phase::On), asks: BTreeSet::new() })
     }
@@ -203,7 +203,7 @@ impl Nodes {
 
     fn facts_of(&mut self, node: &Node) -> Facts {
         let agent = node.agent.as_ref();
-        let report = agent.map(|agent| (agent.stored().roster.generation, agent.report(NOW)));
+        let report = agent.map(|agent| (agent.stored().roster.generation, agent.report(NOW, &node.server)));
         let memory = |seat| BuildHasherDefault::<Mixer>::new().hash_one(agent.map(|it| it.memory_of(seat)));
         let ask = |&(generation, ask): &(u64, Ask)| self.messages.id((generation, Message::Ask(ask)));
         let asks = node.asks.iter().map(ask).collect();
@@ -293,7 +293,8 @@ impl Nodes {
                 }
             }
             (Event::Bars, Some(agent)) => {
-                let order = Order { quote: agent.report(NOW).quote, wish: None, bars: vec![(WATCHED, boot)] };
+                let order =
+                    Order { quote: agent.report(NOW, server).quote, wish: None, bars: vec![(WATCHED, boot)] };
                 agent.on_message(NOW, LEADER, &Message::Check(0, Some(order)), server);
             }
             (Event::SwapsPeers(a, b), Some(agent)) => agent.swap_peers(a.into(), b.into()),

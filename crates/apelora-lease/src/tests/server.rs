@@ -1,7 +1,7 @@
 //! A host in memory, whose disk, valve and agent can fail.
 
 use crate::agent::{Found, Stored};
-use crate::{Agent, Host, Message, Roster, Seat, Time};
+use crate::{Agent, Host, Message, OwnHindrance, Roster, Seat, Time};
 
 /// How the calls of an agent go wrong.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -104,5 +104,12 @@ impl Host for Server {
 
     fn reboot(&mut self) {
         self.is_told_to_reboot |= self.call();
+    }
+
+    fn hindrance_text(&self, hindrance: OwnHindrance) -> &'static str {
+        match hindrance {
+            OwnHindrance::DiskBroken => "it cannot write to its disk",
+            OwnHindrance::BootBarred => "a peer has barred its current boot; reboot it",
+        }
     }
 }

@@ -216,7 +216,6 @@ fn splice(text: &str, range: Range<usize>, new: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use apelora_fencing::bmc_map::BmcMap;
 
     use super::*;
 

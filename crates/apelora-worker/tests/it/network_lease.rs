@@ -8,7 +8,8 @@ use apelora_fencing::network_lease::unanswered_addresses;
 use apelora_lease::agent::{Found, Stored};
 use apelora_lease::roster::{Key, Member};
 use apelora_lease::wire::{LEADER, MAX_DATAGRAM, Wire};
-use apelora_lease::{Agent, Host, Message, Orders, Phase, Roster, Round, Seat, Time};
+use apelora_lease::{Agent, Host, Message, Orders, OwnHindrance, Phase, Roster, Round, Seat, Time};
+use apelora_status::text::hindrance_text;
 use apelora_worker::network_lease::{ask, read_roster};
 use tokio::net::UdpSocket;
 use tokio::time::Instant;
@@ -33,6 +34,10 @@ impl Host for IdleHost {
     }
     fn let_incus_start(&mut self) {}
     fn reboot(&mut self) {}
+
+    fn hindrance_text(&self, hindrance: OwnHindrance) -> &'static str {
+        hindrance_text(hindrance)
+    }
 }
 
 #[derive(Clone, Copy)]

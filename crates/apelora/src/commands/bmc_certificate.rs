@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::MemberName;
-use apelora_fencing::bmc_map::{Access, Address, BmcMap, MapEntry};
+use apelora_fencing::bmc_map::{Access, Address, MapEntry};
 use apelora_fencing_config::bmc_map::parse_fingerprint;
 use apelora_worker::bmc_map::{MapFile, edit};
 use apelora_worker::{CertificateSummary, fetch_certificate};

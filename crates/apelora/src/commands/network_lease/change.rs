@@ -1,5 +1,6 @@
 //! `network-lease enable` and `disable`: gathers the facts, and carries out the steps.
 
+use apelora_status::text::Describe as _;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -7,7 +8,7 @@ use std::time::{Duration, Instant};
 use apelora_client::Client;
 use apelora_client::api::Member;
 use apelora_fencing::network_lease::unanswered_addresses;
-use apelora_lease::change::{self, Facts, Step, Wanted};
+use apelora_lease::change::{self, Cause, Facts, Step, Wanted};
 use apelora_lease::{BARRED_REBOOT, LEASE, Phase, Roster, Round, roster};
 use apelora_sharing::{HostReport, Key};
 use apelora_status::Product;
@@ -253,7 +254,8 @@ impl<'a> Run<'a> {
     fn refuse_early(&self, step: &Step) -> Result<(), CommandError> {
         match step {
             Step::Refuse(causes) if matches!(self.phase(), Phase::On | Phase::Off) => {
-                Err(failure("nothing was changed", causes))
+                let causes: Vec<_> = causes.iter().map(Cause::describe).collect();
+                Err(failure("nothing was changed", &causes))
             }
             _ => Ok(()),
         }
@@ -349,7 +351,9 @@ impl<'a> Run<'a> {
                         )));
                     }
                 }
-                Step::Refuse(causes) => return Err(self.give_up(&causes)),
+                Step::Refuse(causes) => {
+                    return Err(self.give_up(&Vec::from_iter(causes.iter().map(Cause::describe))));
+                }
             }
         }
     }

@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use apelora_lease::roster::{DEFAULT_PORT, Key, MAX_MEMBERS, MIN_MEMBERS, Member};
 use apelora_lease::{Phase, Roster};
 use apelora_sharing::Host;
+use apelora_status::text::Describe as _;
 
 use crate::cli::NetworkLeaseArgs;
 
@@ -95,6 +96,7 @@ impl Layout {
             open_ports: sorted(old.open_ports.iter().chain(&args.open_port).copied()),
         };
         layout.roster(0, Phase::Trial, Key([0; 32])).check().map_err(|problem| {
+            let problem = problem.describe();
             format!(
                 "{problem}. Each address belongs to one member; --reset forgets those that were given earlier"
             )

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use apelora_lease::{Roster, Round, Valve};
 use apelora_sharing::Version;
+use apelora_status::text::ValveText as _;
 
 use super::advice;
 use super::layout::address_of;

@@ -6,6 +6,7 @@ use apelora_client::api::OpenEnum;
 use apelora_fencing::network_lease::unanswered_addresses;
 use apelora_lease::roster::Member;
 use apelora_lease::{Phase, Roster, Round, Standing, Valve};
+use apelora_status::text::ValveText as _;
 use apelora_worker::network_lease::read_roster;
 use serde::Serialize;
 use serde_json::{Value, json};

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use apelora_lease::agent::{Found, Stored};
 use apelora_lease::wire::{MAX_DATAGRAM, Wire};
-use apelora_lease::{Agent, Host, Message, Roster, Seat, Time};
+use apelora_lease::{Agent, Host, Message, OwnHindrance, Roster, Seat, Time};
+use apelora_status::text::hindrance_text;
 use apelora_worker::network_lease::read_roster;
 
 /// A machine that follows a roster's file, until it is dropped.
@@ -40,6 +41,10 @@ impl Host for Link {
     fn let_incus_start(&mut self) {}
 
     fn reboot(&mut self) {}
+
+    fn hindrance_text(&self, hindrance: OwnHindrance) -> &'static str {
+        hindrance_text(hindrance)
+    }
 }
 
 impl Machine {

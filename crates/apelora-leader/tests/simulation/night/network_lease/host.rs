@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use apelora_lease::agent::{Found, Stored};
 use apelora_lease::wire::LEADER;
-use apelora_lease::{Agent, Message, Phase, Roster, Seat, Time};
+use apelora_lease::{Agent, Message, OwnHindrance, Phase, Roster, Seat, Time};
+use apelora_status::text::hindrance_text;
 
 use super::roster_change::{machine_at, seat_of};
 
@@ -202,5 +203,9 @@ impl apelora_lease::Host for Host {
 
     fn reboot(&mut self) {
         self.must_reboot = true;
+    }
+
+    fn hindrance_text(&self, hindrance: OwnHindrance) -> &'static str {
+        hindrance_text(hindrance)
     }
 }

@@ -1,7 +1,7 @@
 //! Incidents that check what pages and `fence explain` say about locks and dead BMCs.
 
-use apelora_status::text::ReasonText as _;
 use apelora_fencing::ReasonCode;
+use apelora_status::text::ReasonText as _;
 
 use super::{END, FENCED_IN, Fault, Incident, MemberState, Site, VICTIM, ms, play};
 use crate::night::leases::DEAD_TIME;

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use apelora_status::text::Describe as _;
 use apelora_fencing::Limits;
 use apelora_fencing::chassis::Firmware;
 use apelora_fencing::cluster_view::Healing;
@@ -11,7 +10,11 @@ use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::recovery::InstanceId;
 use apelora_leader::recovery::OperationResult;
-use apelora_nights::{BOOT_TIME, BmcEvent, ClusterEvent, Heartbeats, Instance, InstanceEvent, OFFLINE_THRESHOLD, Protocol, ServerEvent, Setup, Step, WorkerEvent};
+use apelora_nights::{
+    BOOT_TIME, BmcEvent, ClusterEvent, Heartbeats, Instance, InstanceEvent, OFFLINE_THRESHOLD, Protocol,
+    ServerEvent, Setup, Step, WorkerEvent,
+};
+use apelora_status::text::Describe as _;
 
 use crate::night::NEVER;
 use crate::night::chassis::Chassis;
