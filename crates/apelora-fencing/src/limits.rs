@@ -1,6 +1,14 @@
-//! All durations and limits of the fencing protocol, and the constraints that make them safe.
+//! Every duration that a proof of fencing depends on, and the constraints that make them safe.
+//!
+//! [`Limits`] has the values that an operator or a test can change. They are checked at compile time and again at
+//! start-up. The constants of this module are fixed, and are checked at compile time. Pauses before retries and
+//! delays before reports affect no proof, and are defined where they are used.
+
+mod fixed;
 
 use std::time::Duration;
+
+pub use self::fixed::*;
 
 /// The durations and limits that decisions use.
 ///
@@ -148,6 +156,9 @@ pub enum LimitError {
     },
 }
 
+/// The smallest `boot_time` that can be configured, in seconds.
+const MIN_BOOT_SECS: u64 = 60;
+
 const fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
 }
@@ -213,7 +224,7 @@ impl Limits {
         if !(1..=10).contains(&pass_interval) {
             return Err(LimitError::PassInterval { value: pass_interval });
         }
-        if !(60..=3_600).contains(&boot_time) {
+        if !(MIN_BOOT_SECS..=3_600).contains(&boot_time) {
             return Err(LimitError::BootTime { value: boot_time });
         }
         let limits = Self {

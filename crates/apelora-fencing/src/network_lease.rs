@@ -11,9 +11,6 @@ use strum::{EnumString, IntoStaticStr};
 use crate::decision_input::ms;
 use crate::{MemberName, ReasonCode};
 
-/// How long a silent member is left alone after an outage of all. Spanning tree or a stack's second switch take that long.
-pub const LATE_PORT_TIME: Duration = Duration::from_secs(120);
-
 /// What a pass knows about the network lease while it is switched on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NetworkLeaseInput {

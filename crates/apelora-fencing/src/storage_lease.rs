@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
 use crate::ids::MemberName;
+use crate::limits::{FAIL_TIMEOUTS, FRESH_TIMEOUTS, LATE_RENEWALS, RENEWAL_TIMEOUTS};
 use crate::time::BootTime;
 
 pub use owner::OwnerName;
@@ -143,15 +144,6 @@ impl DistrustReason {
         self.into()
     }
 }
-
-/// Maximum age of the sanlock daemon's data, as a multiple of its I/O timeout.
-const FRESH_TIMEOUTS: u64 = 3;
-/// A host counts as failing once its storage lease is unchanged for this many I/O timeouts.
-const FAIL_TIMEOUTS: u64 = 8;
-/// The renewal interval of a storage lease, as a multiple of sanlock's I/O timeout.
-const RENEWAL_TIMEOUTS: u64 = 2;
-/// How many renewal intervals restarts wait beyond a lease's expiry, because the observer sees changes late.
-const LATE_RENEWALS: u64 = 3;
 
 impl LeaseReading {
     /// The row of `host_id`; `None` unless there is exactly one.

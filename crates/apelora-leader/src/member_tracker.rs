@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::{ClusterView, ListedStatus, MemberReport, SignOfLife, is_minority};
-use apelora_fencing::network_lease::LATE_PORT_TIME;
+use apelora_fencing::limits::LATE_PORT_TIME;
 use apelora_fencing::proof::{PowerState, Reading};
 use apelora_fencing::stored_rows::ValveSign;
 use apelora_fencing::{BootTime, Limits, MemberName, ReasonCode};

@@ -8,11 +8,7 @@ use std::time::Duration;
 
 use apelora_fencing::BootTime;
 use apelora_fencing::cluster_view::{ClusterView, is_minority};
-
-/// The shortest time without evidence that counts as an outage.
-const MIN_OUTAGE: Duration = Duration::from_secs(20);
-/// For how long after a member list the database's quorum is evidence. Its hosts may be a minority of the members.
-const MAX_ELECTION: Duration = Duration::from_secs(90);
+use apelora_fencing::limits::{MAX_ELECTION, MIN_OUTAGE};
 
 /// A time in which the whole network may have been down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

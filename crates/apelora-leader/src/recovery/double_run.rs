@@ -3,6 +3,7 @@
 //! The finding is stored, and lasts until the member has booted or is proven off, or a person dismisses it. No
 //! instance is stopped, because only a person can tell which copy has the right data.
 
+use apelora_fencing::limits::READING_LIFETIME;
 use apelora_fencing::recovery::{InstanceId, RestartStep};
 use apelora_fencing::stored_rows::{DoubleRun, MemberRow};
 use apelora_fencing::write::Write;
@@ -11,7 +12,7 @@ use apelora_fencing::{BootTime, Incarnation, MemberName};
 use super::Recovery;
 use super::context::{RETRY_PAUSE, RecoveryContext};
 use super::event::{KeptRunning, RecoveryReport};
-use super::old_server::{OldServer, READING_LIFETIME, can_tell_uptime};
+use super::old_server::{OldServer, can_tell_uptime};
 
 impl Recovery {
     pub(super) fn check_returns(&mut self, cx: &mut RecoveryContext<'_>) {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::ClusterView;
+use apelora_fencing::limits::SIGHTING_LIFETIME;
 use apelora_fencing::recovery::{InstanceId, Problem};
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::wait::Wait;
@@ -32,9 +33,6 @@ const URGENT_LIST_PAUSE: Duration = Duration::from_millis(200);
 const START_PROOF_TIME: Duration = Duration::from_secs(15);
 /// For how long Incus may list an instance as running while it cleans up after one failed start.
 pub(super) const CLEANUP_TIME: Duration = Duration::from_secs(3);
-/// How long after its arrival an answer may be acted on. A slow answer lasts longer, by the time it took.
-const SIGHTING_LIFETIME: Duration = Duration::from_secs(2);
-
 /// The latest answer of the cluster about one instance.
 #[derive(Clone, Debug)]
 pub struct Sighting {

@@ -8,6 +8,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::ListedStatus;
+use apelora_fencing::limits::{
+    CONFIRMATION_TIME, FIRST_PROBE_WINDOW, PROBE_GAP, PROBE_INTERVAL, PROBE_LIFETIME, PROOF_TIME_MARGIN,
+    PROOF_TIME_TOLERANCE, READING_LIFETIME,
+};
 use apelora_fencing::obstacle::Obstacle;
 use apelora_fencing::proof_kind::Recheck;
 use apelora_fencing::stored_rows::{Boot, ProofRow};
@@ -18,27 +22,6 @@ use super::context::{Poll, RETRY_PAUSE, RecoveryContext};
 use super::event::RecoveryEffect;
 use crate::supervisor::{MemberView, Supervisor};
 
-/// The time between two probes while restarts rely on the member being off.
-const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long after its beginning an unanswered probe may be acted on. Such a probe takes a second.
-const PROBE_LIFETIME: Duration = Duration::from_millis(2_500);
-/// The longest time between two probes in which no boot is missed. A kernel answers this long before instances start.
-const PROBE_GAP: Duration = Duration::from_secs(5);
-/// How long after a gap in the probes the BMC or the storage lease may take to confirm a proof.
-const CONFIRMATION_TIME: Duration = Duration::from_secs(30);
-/// A short period that begins when a person confirms that a member is off.
-///
-/// If the member answers its first probe in this period, it is assumed never to have stopped answering. The
-/// answer therefore does not count as the member coming back.
-const FIRST_PROBE_WINDOW: Duration = Duration::from_secs(60);
-/// The minimum time between a member's last sign of life and a usable proof.
-///
-/// The margin is needed because a proof's time is only accurate to a few seconds.
-const PROOF_TIME_MARGIN: Duration = Duration::from_secs(20);
-/// Two proofs of the same kind whose times differ by at most this much are the same proof.
-const PROOF_TIME_TOLERANCE: Duration = Duration::from_secs(2);
-/// How long a move may rely on a reading of the BMC. No server boots this fast.
-pub(super) const READING_LIFETIME: Duration = Duration::from_secs(25);
 /// How often the uptime may be unreadable before a person is asked.
 ///
 /// Incus 7.0 forwards no request to a member until a heartbeat round after it is listed as Online.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use apelora_fencing::limits::UNKNOWN_RESULT_TIME;
 use apelora_fencing::recovery::{
     InstanceId, Problem, RecoveryRow, RestartDetail, RestartStep, StoredRestart,
 };
@@ -29,8 +30,6 @@ const REFUSAL_TIME: Duration = Duration::from_secs(30);
 const MAX_DOUBLINGS: u32 = 4;
 /// How many times an instance may stop again after a successful start before Apelora gives up.
 const MAX_STARTS_WITHOUT_EFFECT: u32 = 3;
-/// How long a move or start may still take effect after its answer was lost.
-pub(super) const UNKNOWN_RESULT_TIME: Duration = Duration::from_secs(60);
 /// How long requests about the instance may fail before that is reported.
 const UNREADABLE_WARNING_DELAY: Duration = Duration::from_secs(60);
 

@@ -1,12 +1,10 @@
 //! Asks the agents of the network lease for their reports, and sends them wishes and bars.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use apelora_fencing::cluster_view::is_minority;
-use apelora_fencing::network_lease::{
-    CutOffPlan, LATE_PORT_TIME, NetworkLeaseInput, Unarmed, unanswered_addresses,
-};
+use apelora_fencing::limits::{BUSY_ROUND_INTERVAL, LATE_PORT_TIME, ROUND_INTERVAL};
+use apelora_fencing::network_lease::{CutOffPlan, NetworkLeaseInput, Unarmed, unanswered_addresses};
 use apelora_fencing::stored_rows::MemberRow;
 use apelora_fencing::{BootTime, MemberName, Ticket, Way};
 use apelora_lease::{QUOTE_VALID, Round, SILENCE, Valve};
@@ -16,11 +14,6 @@ use crate::event::Effect;
 use crate::event_context::EventContext;
 use crate::member_tracker::MemberTracker;
 use crate::supervisor::Supervisor;
-
-/// The time between two rounds. An order must quote a report that is younger than [`QUOTE_VALID`].
-const ROUND_INTERVAL: Duration = Duration::from_secs(2);
-/// The same while a proof or a restart may be waiting for a round.
-const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The leader's rounds with the agents.
 #[derive(Clone, Debug, Default)]
@@ -107,7 +100,7 @@ impl Supervisor {
         self.last_ticket += 1;
         let ticket = Ticket(self.last_ticket);
         self.agents.awaited = Some((ticket, now));
-        self.agents.next_at = now + if is_busy { BUSY_INTERVAL } else { ROUND_INTERVAL };
+        self.agents.next_at = now + if is_busy { BUSY_ROUND_INTERVAL } else { ROUND_INTERVAL };
         effects.push(Effect::AskAgents(ticket, orders.unwrap_or_default()));
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use apelora_fencing::cluster_view::{ClusterView, ListedStatus};
 use apelora_fencing::decision_input::World;
+use apelora_fencing::limits::{BOOT_AGE_TOLERANCE, SECOND_WITNESS_TIME};
 use apelora_fencing::network_lease::{BarFacts, CutOffPlan};
 use apelora_fencing::proof_kind::NetworkLeaseRule;
 use apelora_fencing::stored_rows::{Boot, MemberRow, ProofRow, StoredState};
@@ -14,11 +15,6 @@ use apelora_lease::{QUOTE_VALID, Standing};
 
 use crate::event::Pass;
 use crate::supervisor::Supervisor;
-
-/// How long a BMC's proof waits for a majority to confirm the bar, before it counts alone.
-const SECOND_WITNESS_TIME: Duration = Duration::from_secs(60);
-/// Added to a boot's age, which a peer measures on its own clock and rounds down, so that it is never too low.
-const AGE_TOLERANCE: Duration = Duration::from_secs(3);
 
 /// The bar that belongs to a member's proof.
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +47,7 @@ impl Supervisor {
             let awaited_since = tracked.and_then(|it| it.history.booting_since).filter(|_| is_awaited);
             // A new boot arms before its Incus is Online, so it gets a grace period of its own.
             let grace_left =
-                boot_age.map(|age| (self.limits.fence_after + AGE_TOLERANCE).saturating_sub(age));
+                boot_age.map(|age| (self.limits.fence_after + BOOT_AGE_TOLERANCE).saturating_sub(age));
             facts.network_lease = Some(BarFacts {
                 is_known_to_all: input.is_known_to_all,
                 armed_boot: if let Standing::Armed(boot) = standing { Some(boot) } else { None },
@@ -76,7 +72,7 @@ impl Supervisor {
     /// For how long the peers have known the member's newest boot, at most.
     pub(super) fn boot_age(&self, now: BootTime, member: &MemberName) -> Option<Duration> {
         let (began, round) = self.agents.round(now)?;
-        Some(round.boot_known_for(member.as_str())? + now.since(began) + AGE_TOLERANCE)
+        Some(round.boot_known_for(member.as_str())? + now.since(began) + BOOT_AGE_TOLERANCE)
     }
 
     /// Whether the peers may take the member for armed, although nothing shows that it has a valve.

@@ -1,6 +1,7 @@
 //! What the supervisor knows about one member, for the recovery and the status.
 
 use apelora_fencing::cluster_view::{ListedMember, ListedStatus};
+use apelora_fencing::limits::with_clock_error;
 use apelora_fencing::proof_kind::NetworkLeaseRule;
 use apelora_fencing::storage_lease::RecordedLease;
 use apelora_fencing::stored_rows::{MemberRow, ProofRow};
@@ -129,8 +130,7 @@ impl<'a> MemberView<'a> {
     pub(crate) fn incus_held_until(self, now: BootTime) -> Option<BootTime> {
         let (_, round) = self.supervisor.agents.round(now)?;
         let age = self.supervisor.boot_age(now, self.name)?;
-        // A peer's clock may be slower by a tenth.
-        round.follows_barred_boot(self.name.as_str()).then(|| now.earlier(age + age / 10))
+        round.follows_barred_boot(self.name.as_str()).then(|| now.earlier(with_clock_error(age)))
     }
 
     /// Whether its proof relies on its network lease, and no round has begun after `at`.

@@ -6,17 +6,13 @@
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::ClusterView;
+use apelora_fencing::limits::{VALVE_SIGN_INTERVAL, VALVE_SIGN_PRECISION, with_clock_error};
 use apelora_fencing::stored_rows::{StoredState, ValveSign};
 use apelora_fencing::{BootTime, MemberName};
 use apelora_lease::{Round, SILENCE, WAIT};
 
 use crate::event::Pass;
 use crate::supervisor::Supervisor;
-
-/// How far the stored sign may lag while a member renews. A successor may have nothing else to compare a heartbeat with.
-const STORE_INTERVAL: Duration = Duration::from_secs(20);
-/// How far it may lag once the renewals have stopped.
-const STORE_PRECISION: Duration = Duration::from_secs(3);
 
 impl Supervisor {
     /// The newest sign about the member's valve, with its age now.
@@ -47,8 +43,7 @@ impl Supervisor {
         for (name, _) in round.members() {
             let sign = match round.last_renewal(name) {
                 _ if round.lacks_valve(name) => ValveSign::missing(Duration::ZERO),
-                // A peer's clock may be slower by a tenth.
-                Some(age) => ValveSign::renewed(age + age / 10),
+                Some(age) => ValveSign::renewed(with_clock_error(age)),
                 None => continue,
             };
             self.note_valve_sign(began, &MemberName::from(name), sign);
@@ -78,8 +73,8 @@ impl Supervisor {
             let Some(sign) = self.valve_sign(now, member) else { continue };
             let before = row.valve_sign.filter(|before| before.is_missing == sign.is_missing);
             let lag = before.map_or(Duration::MAX, |before| before.time.saturating_sub(sign.time));
-            if lag >= STORE_PRECISION {
-                is_due |= lag >= STORE_INTERVAL || sign.time >= SILENCE;
+            if lag >= VALVE_SIGN_PRECISION {
+                is_due |= lag >= VALVE_SIGN_INTERVAL || sign.time >= SILENCE;
                 newer.push((member.clone(), sign));
             }
         }

@@ -35,7 +35,7 @@ const VICTIM: usize = 2;
 /// The longest time from a failure to its power-off: 20 s until Offline, the grace period, and two passes.
 const FENCED_IN: u64 = 62;
 /// How long a server is left on after a time in which the network may have been down.
-const LATE_PORT: u64 = apelora_fencing::network_lease::LATE_PORT_TIME.as_secs();
+const LATE_PORT: u64 = apelora_fencing::limits::LATE_PORT_TIME.as_secs();
 
 struct Incident(Night);
 
