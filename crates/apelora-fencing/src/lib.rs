@@ -26,6 +26,7 @@ pub mod dry_run;
 pub mod guard;
 pub mod identity;
 pub mod ids;
+pub mod invariant;
 pub mod limits;
 pub mod memory_store;
 pub mod network_lease;

@@ -100,6 +100,7 @@ reasons! {
     SeenOnline, "seen_online", Protocol;
     ReadsOn, "reads_on", Protocol;
     DryRun, "dry_run", Protocol;
+    InternalError, "internal_error", Protocol;
 
     BmcUnreachable, "bmc_unreachable", Bmc;
     SecretMissing, "secret_missing", Bmc;

@@ -9,6 +9,7 @@ use apelora_fencing::cluster_view::{
     ClusterView, Healing, MemberReport, NewConnection, SecondView, ViewError,
 };
 use apelora_fencing::ids::ClusterId;
+use apelora_fencing::invariant::Invariant;
 use apelora_fencing::network_lease::NetworkLeaseInput;
 use apelora_fencing::proof::{Reading, Reported, SendReport};
 use apelora_fencing::storage_lease::LeaseReading;
@@ -182,6 +183,8 @@ pub enum Effect {
     Renew,
     /// Send [`Event::Woke`] at the given time. A newer `Wake` replaces an older one.
     Wake(BootTime),
+    /// Log that an effect was withheld, because it would violate this invariant.
+    Violation(Invariant),
     /// Leadership has ended: stop everything and release the leader lease.
     StepDown(StepDownCause),
 }

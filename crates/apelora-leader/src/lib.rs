@@ -24,6 +24,13 @@ pub use recovery::Recovery;
 pub use standby::Standby;
 pub use supervisor::Supervisor;
 
+/// Panics at a violated invariant in tests and in the simulation. Production has withheld the effect, and continues.
+fn assert_no_violation(violation: Option<apelora_fencing::invariant::Invariant>) {
+    if cfg!(any(debug_assertions, feature = "simulation")) {
+        assert!(violation.is_none(), "violated invariant: {violation:?}");
+    }
+}
+
 #[cfg(test)]
 #[cfg(feature = "simulation")]
 #[path = "../../apelora-fencing/tests/it/data.rs"]

@@ -18,6 +18,7 @@ mod context;
 mod cut_off;
 mod double_run;
 mod event;
+mod invariants;
 mod inventory;
 mod old_server;
 mod placement;
@@ -94,6 +95,8 @@ impl Recovery {
         if supervisor.is_leading(now) {
             self.run_due_actions(&mut cx);
         }
+        let violation = self.enforce_invariants(&mut cx);
+        crate::assert_no_violation(violation);
         (self.last_ticket, self.wake_at) = (cx.last_ticket, cx.wake_at);
         cx.effects
     }

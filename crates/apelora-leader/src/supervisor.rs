@@ -5,6 +5,7 @@ mod boot;
 pub(crate) mod cut_off;
 mod dispatch;
 pub(crate) mod history;
+mod invariants;
 mod member_view;
 mod outage;
 mod pass;

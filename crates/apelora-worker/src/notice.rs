@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::cluster_view::ListedStatus;
+use apelora_fencing::invariant::Invariant;
 use apelora_fencing::proof::{PowerState, SendAnswer};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::restart_plan::Health;
@@ -30,6 +31,8 @@ pub enum Notice {
     },
     /// This worker no longer leads.
     SteppedDown { reason: StepDownReason },
+    /// A fencing request was withheld, because it would violate this invariant.
+    InvariantViolated(Invariant),
     /// The condition of a member has changed.
     ConditionChanged { member: MemberName, condition: Condition },
     /// A member's status in the cluster has changed to something other than Offline. For Offline, see
@@ -255,6 +258,7 @@ impl Notice {
                 "stepped_down",
                 warn_if(!matches!(reason, StepDownReason::Stopped | StepDownReason::OwnHostDiscovered)),
             ),
+            Self::InvariantViolated(_) => ("invariant_violated", Level::ERROR),
             Self::ConditionChanged { condition, .. } => ("state", warn_if(condition.needs_person)),
             Self::StatusChanged { status, .. } => {
                 ("seen", warn_if(!status.as_ref().is_some_and(ListedStatus::is_alive)))

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::InstanceId;
 use crate::MemberName;
+use crate::invariant::Invariant;
 use crate::obstacle::Obstacle;
 use crate::restart_plan::StayReason;
 
@@ -94,4 +95,6 @@ pub enum Problem {
     LastStateUnknown(Arc<str>),
     /// This member does not report whether the instance runs.
     StateUnknown(MemberName),
+    /// The move or start was withheld, because it would violate this invariant.
+    Violates(Invariant),
 }

@@ -84,7 +84,9 @@ pub(crate) fn pause_after(reason: ReasonCode, limits: &Limits) -> Option<Duratio
         _ if reason.is_refused_login() => None,
         // A retry would fail again. Meanwhile the member is watched, and two readings of Off prove it off.
         (ReasonCode::ResetNotOffered | ReasonCode::TargetForeign, _) => Some(limits.loop_guard),
-        (_, ReasonKind::Bmc) | (ReasonCode::PermitExpired, _) => Some(limits.pause_refused),
+        (_, ReasonKind::Bmc) | (ReasonCode::PermitExpired | ReasonCode::InternalError, _) => {
+            Some(limits.pause_refused)
+        }
         (ReasonCode::DryRun, _) => Some(limits.audit_repeat_interval),
         _ => None,
     }

@@ -49,6 +49,8 @@ impl Supervisor {
             Event::Renewed(_) | Event::Woke => {}
         }
         self.run_due_actions(now, &mut effects);
+        let violation = self.enforce_invariants(now, &mut effects);
+        crate::assert_no_violation(violation);
         effects
     }
 
@@ -60,7 +62,7 @@ impl Supervisor {
     }
 
     /// Handles the result of an effect. Returns whether the leadership has ended.
-    fn on_done(
+    pub(super) fn on_done(
         &mut self,
         now: BootTime,
         ticket: Ticket,
@@ -218,8 +220,9 @@ impl Supervisor {
                 let tracked = self.tracker.member_mut(&power_off.member);
                 match power_off.way {
                     Way::Bar => {
-                        tracked.bar_paused_until = (end.reason == ReasonCode::BarUnconfirmed)
-                            .then(|| now + self.limits.pause_refused);
+                        let has_failed =
+                            matches!(end.reason, ReasonCode::BarUnconfirmed | ReasonCode::InternalError);
+                        tracked.bar_paused_until = has_failed.then(|| now + self.limits.pause_refused);
                     }
                     Way::PowerOff => {
                         let pause = tracked.attempts.on_end(end, &self.limits);

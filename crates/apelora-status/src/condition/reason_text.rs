@@ -46,6 +46,7 @@ pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> 
         R::IncusHealingOn => "the cluster's own healing is on, or its setting cannot be read",
         R::LeaderChanged => "the worker that was switching it off is gone, and its BMC does not read Off",
         R::DryRun => "the worker is in a dry run and switches nothing off",
+        R::InternalError => "an internal safety check of Apelora failed",
         R::BmcUnreachable | R::Deadline => "its BMC cannot be reached",
         R::SecretMissing => "the worker does not have the password of its BMC",
         R::Credential | R::IpmiAuth | R::IpmiPrivilege => "its BMC refuses the worker's account",

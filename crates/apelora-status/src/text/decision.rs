@@ -4,6 +4,7 @@ use apelora_fencing::cluster_view::{ListedStatus, ViewError};
 use apelora_fencing::decide::{Action, Verdict};
 use apelora_fencing::guard::{Finding, Guard, MeasuredValue};
 use apelora_fencing::identity::IdentityError;
+use apelora_fencing::invariant::Invariant;
 use apelora_fencing::limits::LimitError;
 
 use super::{Describe, ReasonText as _};
@@ -89,6 +90,16 @@ impl Describe for IdentityError {
                  {reported}"
             ),
         }
+    }
+}
+
+/// What an operator is told about a violation.
+impl Describe for Invariant {
+    fn describe(&self) -> String {
+        format!(
+            "the internal safety check {} failed, so the request was not sent; report this bug with the worker's log",
+            self.as_str()
+        )
     }
 }
 

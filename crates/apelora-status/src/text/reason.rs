@@ -191,6 +191,9 @@ reason_texts! {
     DryRun,
         "The worker is in a dry run, so it sent no power-off.",
         "Run `apelora enable`. A worker that was started with --dry-run acts only after a restart without it.";
+    InternalError,
+        "An internal safety check failed, so the request was not sent.",
+        "This is a bug in Apelora: report it with the worker's log. Fencing is retried; if the server is off, run `apelora member confirm-off MEMBER`.";
     BmcUnreachable,
         "The BMC could not be reached, so it is not known whether the server has power.",
         "Check the management network, and look at the server: a BMC often dies with its power. If the server is off but not proven off, confirm it by hand.";

@@ -91,6 +91,7 @@ impl Describe for Problem {
                 format!("it is unknown whether it ran before the failure ({error})")
             }
             Self::StateUnknown(member) => format!("{member} does not say whether it runs"),
+            Self::Violates(invariant) => invariant.describe(),
         }
     }
 }

@@ -17,7 +17,7 @@ use super::member_reports::ReportRequest;
 use super::messages::LoopMessage;
 use super::pass::read_pass;
 use super::term::LeaderTerm;
-use crate::notice::StepDownReason;
+use crate::notice::{Notice, StepDownReason};
 use crate::provider::transient_error;
 use crate::recovery;
 
@@ -54,6 +54,7 @@ impl LeaderLoop {
             Effect::AskAgents(ticket, orders) => self.ask_agents(ticket, orders),
             Effect::Renew => self.renew_now.notify_one(),
             Effect::Wake(at) => self.wake_at = Some(at),
+            Effect::Violation(invariant) => self.context.notices.send(Notice::InvariantViolated(invariant)),
             Effect::StepDown(reason) => self.step_down_reason = Some(StepDownReason::StateMachine(reason)),
         }
     }

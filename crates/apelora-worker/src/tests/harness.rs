@@ -289,7 +289,7 @@ impl<'a> PowerOffRun<'a> {
             Effect::AskAgents(..) => unreachable!("the network lease is off"),
             Effect::Renew => {}
             Effect::Wake(instant) => self.wake_at = instant,
-            Effect::StepDown(cause) => panic!("{cause:?}"),
+            Effect::StepDown(_) | Effect::Violation(_) => panic!("{effect:?}"),
         }
     }
 

@@ -79,6 +79,7 @@ impl Exploration {
                 }
             }
             Effect::Wake(at) => worker.wake = Some(at),
+            Effect::Violation(invariant) => panic!("{invariant:?}"),
             Effect::StepDown(cause) => {
                 worker.supervisor = None;
                 worker.tasks.clear();

@@ -387,6 +387,7 @@ impl Rig {
                 self.renew();
             }
             Effect::Wake(at) => self.wake = Some(at.since_boot().as_millis() as u64 - START),
+            Effect::Violation(invariant) => panic!("{invariant:?}"),
             Effect::StepDown(cause) => {
                 self.record_call("step down", "");
                 self.stepped_down = Some(cause);

@@ -450,6 +450,7 @@ impl Night {
                 let (term, number) = (worker.term, worker.wakes);
                 self.schedule(self.now + at.since(boot).as_millis() as u64, Action::Wake(w, term, number));
             }
+            Effect::Violation(invariant) => panic!("{invariant:?}"),
             Effect::StepDown(cause) => {
                 self.log(|| format!("worker {w} steps down: {cause:?}"));
                 self.invariants.on_step_down(w, &self.site, &self.store);
