@@ -5,16 +5,14 @@ pub(crate) mod away;
 
 use std::collections::BTreeMap;
 
+use apelora_fencing::recovery::{Problem, RestartDetail, InstanceId, RecoveryRow, RestartStep};
 use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
-use apelora_fencing::recovery::{InstanceId, RecoveryRow, RestartStep};
 use apelora_fencing::restart_plan::{PlanKind, Request, RestartPlan, StayReason};
 use apelora_fencing::stored_rows::MemberRow;
 use apelora_fencing::wait::Wait;
 use apelora_leader::Supervisor;
-use apelora_leader::recovery::{
-    Clearance, InstanceState, InstanceView, RecoveryView, RestartView, WARNING_DELAY,
-};
+use apelora_leader::recovery::{Clearance, InstanceState, InstanceView, RecoveryView, RestartView, WARNING_DELAY};
 use apelora_status::OpenEnum;
 use apelora_status::document::InstanceStatus;
 use apelora_status::foreign_text::shell_quote;
@@ -187,6 +185,7 @@ fn needs_person(recovery: RecoveryView<'_>, restart: RestartView<'_>) -> bool {
                     .restarts_of(&key.instance)
                     .all(|other| other.row.step.is_final() || !other.row.start)
         }
+        _ if matches!(row.detail, RestartDetail::Problem(Problem::Violates(_))) => true,
         // After a move, only the new member can say whether the instance ran.
         _ if !row.start && (!row.moved || sighting.is_none_or(|seen| seen.problem.is_none())) => false,
         _ => {

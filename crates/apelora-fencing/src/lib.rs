@@ -1,7 +1,8 @@
-//! The rules and the vocabulary of fencing: the guards, the proofs, and what the leader stores and publishes.
+//! The rules and the vocabulary of fencing: the guards, the proofs, and what the leader stores.
 //!
 //! [`decide()`] checks the guards, [`proof`] defines what proves a member off, and [`memory_store`] defines every write
-//! of the leader. The machines that use them are in `apelora-leader`. The crate has no clock, sockets or threads.
+//! of the leader. The machines that use them are in `apelora-leader`. The crate has no clock, sockets or threads, and
+//! no text for operators. `docs/safety.md` has the safety argument and a reading order.
 //!
 //! Terms:
 //!

@@ -1,7 +1,7 @@
 //! The leader's state machines. [`Supervisor`] proves a failed member off, and [`Recovery`] restarts its instances.
 //!
 //! Times, ids and everything read from outside are arguments, and the worker executes the [`Effect`]s.
-//! `docs/fencing.md` explains the protocol, and [`apelora_fencing`] defines the terms.
+//! `docs/safety.md` has the safety argument, `docs/fencing.md` explains the protocol, and [`apelora_fencing`] defines the terms.
 
 mod bmc_drill;
 mod bmc_watch;
@@ -24,7 +24,7 @@ pub use recovery::Recovery;
 pub use standby::Standby;
 pub use supervisor::Supervisor;
 
-/// Panics at a violated invariant in tests and in the simulation. Production has withheld the effect, and continues.
+/// Panics at a violated invariant in debug builds and in the simulation. A release build has withheld the effect, and continues.
 fn assert_no_violation(violation: Option<apelora_fencing::invariant::Invariant>) {
     if cfg!(any(debug_assertions, feature = "simulation")) {
         assert!(violation.is_none(), "violated invariant: {violation:?}");

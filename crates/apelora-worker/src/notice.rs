@@ -31,7 +31,7 @@ pub enum Notice {
     },
     /// This worker no longer leads.
     SteppedDown { reason: StepDownReason },
-    /// A fencing request was withheld, because it would violate this invariant.
+    /// A request was withheld, because it would violate this invariant.
     InvariantViolated(Invariant),
     /// The condition of a member has changed.
     ConditionChanged { member: MemberName, condition: Condition },

@@ -1,4 +1,4 @@
-//! Checks each move, start and lock takeover against the [`Invariant`]s, independently of the code that made it.
+//! Checks each move, start and lock takeover against the [`Invariant`]s before it leaves the machine.
 
 use apelora_fencing::MemberName;
 use apelora_fencing::invariant::Invariant;

@@ -1,4 +1,4 @@
-//! Checks each intent, permit and power-off request against the [`Invariant`]s, independently of the code that made it.
+//! Checks each intent, permit and power-off request against the [`Invariant`]s before it leaves the machine.
 
 use apelora_fencing::invariant::Invariant;
 use apelora_fencing::proof::{PermitRequest, Reading, SendAnswer, SendReport};

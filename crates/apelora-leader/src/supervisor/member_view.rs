@@ -1,4 +1,4 @@
-//! What the supervisor knows about one member, for the recovery and the status.
+//! What the supervisor knows about one member, for the recovery machine. The module `view` adds what only reports need.
 
 use apelora_fencing::cluster_view::{ListedMember, ListedStatus};
 use apelora_fencing::limits::with_clock_error;

@@ -41,7 +41,7 @@ impl fmt::Display for Notice {
                 }
             }
             Self::SteppedDown { reason } => write!(f, "This worker no longer leads: {reason}."),
-            Self::InvariantViolated(invariant) => write!(f, "Fencing was stopped: {}.", invariant.describe()),
+            Self::InvariantViolated(invariant) => write!(f, "Internal error: {}.", invariant.describe()),
             Self::ConditionChanged { member, condition } => write!(f, "{member}: {}.", condition.sentence),
             Self::StatusChanged { member, status: Some(status) } => {
                 write!(f, "The cluster reports {member} as {}.", status.as_str())

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use apelora_fencing::recovery::{Problem, InstanceId, RecoveryRow, RestartStep};
 use apelora_explain::recovery_text;
-use apelora_fencing::recovery::{InstanceId, RecoveryRow, RestartStep};
 use apelora_leader::recovery::RecoveryReport;
 use apelora_status::text::Describe as _;
 
@@ -20,6 +20,9 @@ pub(crate) fn report(context: &WorkerContext, report: RecoveryReport) {
             Notice::Moved { project, instance, target }
         }
         RecoveryReport::Problem(id, problem) => {
+            if let Problem::Violates(invariant) = problem {
+                context.notices.send(Notice::InvariantViolated(invariant));
+            }
             let (project, instance) = names(id);
             Notice::StartRefused { project, instance, problem: recovery_text::problem(&problem) }
         }

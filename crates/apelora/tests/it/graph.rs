@@ -110,15 +110,17 @@ fn nothing_of_the_server_can_reach_a_bmc_or_its_secret() {
     assert!(check(&crates).contains(&"apelora-server is built from apelora-redfish".to_owned()));
 }
 
-/// Tests count here too: an edit of the supervisor must compile nothing of the store or the server.
+/// Tests count here too: an edit of the supervisor must compile nothing of the store or the server. Nor may an edit of a
+/// status sentence compile the core.
 #[test]
 fn only_the_worker_and_the_program_use_the_machines_of_the_leader() {
     let mut users = packages();
     users.retain(|it| {
-        it["dependencies"].as_array().unwrap().iter().any(|used| used["name"] == "apelora-leader")
+        let is_machine = |used: &Value| used["name"] == "apelora-leader" || used["name"] == "apelora-explain";
+        it["name"] != "apelora-leader" && it["dependencies"].as_array().unwrap().iter().any(is_machine)
     });
     let users: BTreeSet<_> = users.iter().map(|package| package["name"].as_str().unwrap()).collect();
-    assert_eq!(users, ["apelora", "apelora-worker"].into());
+    assert_eq!(users, ["apelora", "apelora-explain", "apelora-worker"].into());
     let used = transitive_dependencies(&direct_dependencies(), "apelora-leader");
-    assert_eq!(Vec::from_iter(used), ["apelora-fencing", "apelora-lease", "apelora-text"]);
+    assert_eq!(Vec::from_iter(used), ["apelora-fencing", "apelora-lease"]);
 }

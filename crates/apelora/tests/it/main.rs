@@ -39,6 +39,7 @@ mod outage_notifications;
 mod policy;
 mod report;
 mod running;
+mod safety_core;
 mod server;
 mod settings;
 mod status;
