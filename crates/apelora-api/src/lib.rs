@@ -57,10 +57,10 @@ mod tests {
     use apelora_fencing::proof::PowerState;
     use apelora_fencing::proof_kind::ProofKind;
     use apelora_fencing::recovery::RestartStep;
-    use apelora_fencing::restart_plan::PlanKind;
     use apelora_fencing::stored_rows::{EvidenceTopic, RecordStatus};
     use apelora_fencing::write::RecordOutcome;
     use apelora_maintenance::Scope;
+    use apelora_status::document::PlanKind;
     use serde::Serialize;
     use serde::de::DeserializeOwned;
 

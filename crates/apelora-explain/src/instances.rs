@@ -5,16 +5,18 @@ pub(crate) mod away;
 
 use std::collections::BTreeMap;
 
-use apelora_fencing::recovery::{Problem, RestartDetail, InstanceId, RecoveryRow, RestartStep};
 use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
-use apelora_fencing::restart_plan::{PlanKind, Request, RestartPlan, StayReason};
+use apelora_fencing::recovery::{InstanceId, Problem, RecoveryRow, RestartDetail, RestartStep};
+use apelora_fencing::restart_plan::{Request, RestartPlan, StayReason};
 use apelora_fencing::stored_rows::MemberRow;
 use apelora_fencing::wait::Wait;
 use apelora_leader::Supervisor;
-use apelora_leader::recovery::{Clearance, InstanceState, InstanceView, RecoveryView, RestartView, WARNING_DELAY};
+use apelora_leader::recovery::{
+    Clearance, InstanceState, InstanceView, RecoveryView, RestartView, WARNING_DELAY,
+};
 use apelora_status::OpenEnum;
-use apelora_status::document::InstanceStatus;
+use apelora_status::document::{InstanceStatus, PlanKind};
 use apelora_status::foreign_text::shell_quote;
 use apelora_status::text::{Describe as _, ObstacleText as _, StayText as _, instance_label};
 

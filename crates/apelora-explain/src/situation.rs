@@ -17,13 +17,12 @@ use apelora_fencing::decide::{Action, Verdict};
 use apelora_fencing::decision_input::{HardwareMatch, LastSignOfLife, MemberFacts, World};
 use apelora_fencing::guard::MeasuredValue;
 use apelora_fencing::obstacle::Obstacle;
-use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::stored_rows::{Boot, MemberRow, ProofRow, RecordStatus};
 use apelora_leader::supervisor::{Absence, Retries};
 use apelora_status::condition::{
     Condition, MemberState, inspection_hint, persistent_reason_text, transient_reason_text,
 };
-use apelora_status::document::{Activity, CheckStatus, InstanceStatus};
+use apelora_status::document::{Activity, CheckStatus, InstanceStatus, PlanKind};
 use apelora_status::foreign_text::shell_quote;
 use apelora_status::text::{Describe as _, ObstacleText as _, ProofText};
 use apelora_status::time::format_duration;

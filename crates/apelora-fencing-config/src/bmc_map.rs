@@ -1,8 +1,15 @@
 //! Parses the map file and checks its entries.
 
+use apelora_status::text::INVALID_UUID;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use apelora_fencing::bmc_map::{
+    Access, Address, AddressError, BmcMap, ChassisChoice, CipherSuite, Conflict, ConflictKind, MapEntry,
+    MapSha, Provider, SecretName,
+};
+use apelora_fencing::identity::{MappedIdentity, SystemUuid};
+use apelora_fencing::ids::MemberName;
 use serde::de::{IgnoredAny, IntoDeserializer as _};
 use serde::{Deserialize, Deserializer};
 use sha2::{Digest, Sha256};
@@ -10,12 +17,6 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use crate::strict_json::{self, UniqueKeys};
-use apelora_fencing::bmc_map::{
-    Access, Address, AddressError, BmcMap, ChassisChoice, CipherSuite, Conflict, ConflictKind, MapEntry,
-    MapSha, Provider, SecretName,
-};
-use apelora_fencing::identity::{MappedIdentity, SystemUuid};
-use apelora_fencing::ids::MemberName;
 
 const MAX_BYTES: usize = 4 << 20;
 /// Keys under which people try to write a password into the map.
@@ -90,9 +91,6 @@ pub const fn address_problem(error: AddressError) -> &'static str {
         AddressError::NotUnicast => "cannot be one BMC's address: it is unspecified, broadcast or multicast",
     }
 }
-
-/// What is wrong with a text that is no hardware UUID.
-pub const INVALID_UUID: &str = "not a UUID of the form 8-4-4-4-12 hexadecimal digits";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use apelora_fencing::ids::MemberName;
+use apelora_fencing::storage_lease::{LeaseConfig, LeaseHost};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 use thiserror::Error;
 
 use crate::strict_json::{self, UniqueKeys};
-use apelora_fencing::ids::MemberName;
-use apelora_fencing::storage_lease::{LeaseConfig, LeaseHost};
 
 const MAX_BYTES: usize = 4 << 20;
 /// The maximum length of a lockspace's name in sanlock, in bytes.

@@ -8,7 +8,6 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
-use thiserror::Error;
 use uuid::Uuid;
 use uuid::fmt::Hyphenated;
 
@@ -53,8 +52,7 @@ const PLACEHOLDERS: [&str; 7] = [
 ];
 
 /// The text is not a UUID of the form 8-4-4-4-12.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("invalid UUID")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidUuid;
 
 impl SystemUuid {

@@ -173,7 +173,7 @@ impl fmt::Display for ReasonCode {
 
 /// The error returned when parsing a string that is not a known reason code.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("unknown reason `{0}`")]
+#[error("`{0}` is not a reason code")]
 pub struct UnknownReason(pub String);
 
 impl FromStr for ReasonCode {

@@ -315,19 +315,6 @@ pub enum RestartPlan {
     Stay(StayReason),
 }
 
-/// A [`RestartPlan`] without its target or reason.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
-#[serde(rename_all = "snake_case")]
-#[strum(serialize_all = "snake_case")]
-pub enum PlanKind {
-    /// The instance is moved and started.
-    Restart,
-    /// The instance is moved and left stopped.
-    Move,
-    /// The instance is not moved.
-    Stay,
-}
-
 /// An instance that needs a target.
 #[derive(Clone, Debug)]
 pub struct Request<'a> {

@@ -2,7 +2,6 @@
 //!
 //! `lease_leader ROSTER [--arm MEMBER | --bar MEMBER]...` gives the orders once, and prints the agents' reports as JSON.
 
-use apelora_status::text::Describe as _;
 use std::error::Error;
 use std::io::{self, Write as _};
 use std::net::{IpAddr, UdpSocket};
@@ -10,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use apelora_lease::wire::{LEADER, MAX_DATAGRAM, Wire};
 use apelora_lease::{Message, Orders, Roster, Round, Standing};
+use apelora_status::text::Describe as _;
 use serde_json::{Map, json};
 
 const USAGE: &str = "usage: lease_leader ROSTER [--arm MEMBER | --bar MEMBER]...";

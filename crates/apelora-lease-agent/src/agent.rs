@@ -1,11 +1,11 @@
 //! The agent's loop: feeds the machine with the time, the roster's file, datagrams and what it finds on the host.
 
-use apelora_status::text::ValveText as _;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use apelora_lease::agent::{Found, Stored};
 use apelora_lease::{ASK_INTERVAL, Agent, Message, Phase, Reboot, Roster, Seat, Time, Valve};
+use apelora_status::text::ValveText as _;
 use sd_notify::NotifyState;
 
 use crate::conditions::{Conditions, Subject};

@@ -1,11 +1,11 @@
 //! Carries out what the agent's machine decides.
 
-use apelora_lease::OwnHindrance;
-use apelora_status::text::hindrance_text;
 use std::time::Duration;
 
+use apelora_lease::OwnHindrance;
 use apelora_lease::agent::Stored;
 use apelora_lease::{Host, Message, Roster, Seat, Time};
+use apelora_status::text::hindrance_text;
 
 use crate::control::{self, Held, Request};
 use crate::disk::StateWriter;

@@ -1,10 +1,10 @@
 //! Reads the roster's file, and finds this host in it.
 
-use apelora_status::text::Describe as _;
 use std::fs::File;
 use std::io::Read as _;
 
 use apelora_lease::{Roster, Seat};
+use apelora_status::text::Describe as _;
 
 use crate::netlink::Address;
 use crate::paths::{self, Paths};

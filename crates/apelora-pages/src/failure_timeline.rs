@@ -8,11 +8,11 @@ use apelora_fencing::Way;
 use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::recovery::RestartStep;
-use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::stored_rows::{EvidenceTopic, RecordStatus};
 use apelora_incidents::format_offset;
 use apelora_maintenance::json::parse_iso;
 use apelora_status::condition::MemberState;
+use apelora_status::document::PlanKind;
 use apelora_status::text::ReasonText as _;
 use maud::{Markup, html};
 

@@ -12,7 +12,7 @@ use apelora_fencing::ids::{MemberName, RecordId};
 use apelora_fencing::network_lease::ValveGap;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::recovery::RestartStep;
-use apelora_fencing::restart_plan::{Capacity, Health, PlanKind, StayReason};
+use apelora_fencing::restart_plan::{Capacity, Health, StayReason};
 use serde::{Deserialize, Serialize};
 
 use crate::condition::Condition;
@@ -276,6 +276,19 @@ pub struct InstanceStatus {
     /// Why its restart waits, as a sentence, if `sentence` says so. Only the leader has it, for the member's condition.
     #[serde(skip)]
     pub waits_because: Option<String>,
+}
+
+/// A [`RestartPlan`](apelora_fencing::restart_plan::RestartPlan) without its target or reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum PlanKind {
+    /// The instance is moved and started.
+    Restart,
+    /// The instance is moved and left stopped.
+    Move,
+    /// The instance is not moved.
+    Stay,
 }
 
 /// What an instance is doing.

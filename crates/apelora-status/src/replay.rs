@@ -8,15 +8,9 @@
 //!
 //! The output is one line of JSON per decision.
 
-use crate::text::Describe as _;
 use std::io::{self, BufRead, Read as _, Write};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
-use thiserror::Error;
-
-use crate::OpenEnum;
 use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
 use apelora_fencing::decide::{Action, Decision, Verdict, decide};
 use apelora_fencing::decision_input::{LeaderLeaseFacts, MemberFacts, ViewFacts, World};
@@ -25,6 +19,12 @@ use apelora_fencing::ids::MemberName;
 use apelora_fencing::limits::Limits;
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::reason::ReasonCode;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use thiserror::Error;
+
+use crate::OpenEnum;
+use crate::text::Describe as _;
 
 /// The maximum size of a JSON document in the input, in bytes.
 const MAX_BYTES: usize = 4 << 20;

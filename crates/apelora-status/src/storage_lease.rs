@@ -7,6 +7,7 @@ mod problems;
 mod proposal;
 mod report;
 
+// For `fixtures`, which imports these from its parent.
 #[cfg(test)]
 use apelora_fencing::{BootTime, storage_lease::*};
 pub use problems::problems;

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use apelora_api::{self as api, Level, PlannedRestart, ServerMemory, Status, format_memory};
+use apelora_api as api;
+use apelora_api::{Level, PlannedRestart, ServerMemory, Status, format_memory};
 use apelora_fencing::MemberName;
-use apelora_fencing::restart_plan::{Capacity, Instance, PlanKind, Request, StayReason, Targets};
+use apelora_fencing::restart_plan::{Capacity, Instance, Request, StayReason, Targets};
+use apelora_status::document::PlanKind;
 
 use crate::facts::{Facts, Server};
 use crate::instances::{Placed, place};

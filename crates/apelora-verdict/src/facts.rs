@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use apelora_api::NetworkLease;
 use apelora_fencing::cluster_view::ListedStatus;
-use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::stored_rows::DoubleRun;
 use apelora_fencing::{MemberName, ProofKind, ReasonCode};
 use apelora_status::Product;
 use apelora_status::condition::{Condition, MemberState};
-use apelora_status::document::{AwayInstances, InstanceStatus, MapStatus, MemberStatus};
+use apelora_status::document::{AwayInstances, InstanceStatus, MapStatus, MemberStatus, PlanKind};
 use apelora_status::layout::Layout;
 use apelora_status::outage::ClusterOutage;
 use apelora_status::upkeep::Upkeep;

@@ -6,9 +6,9 @@ use apelora_api::{
     Activity, Finding, FindingCode as Code, Level, NetworkLease, OpenEnum, ServerStatus, Status, Unarmed,
 };
 use apelora_fencing::recovery::RestartStep;
-use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::{ProofKind, ReasonCode};
 use apelora_status::condition::MemberState;
+use apelora_status::document::PlanKind;
 
 use crate::facts::{Facts, Server};
 use crate::instances::{Placed, has_activity, is_restarting, label, step};

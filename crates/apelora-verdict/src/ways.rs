@@ -1,8 +1,9 @@
 //! Weighs the two ways to a proof against each other: a member's BMC and its network lease. One is enough.
 
 use apelora_api::{NetworkLease, OpenEnum, Unarmed};
-use apelora_fencing::restart_plan::{PlanKind, StayReason};
+use apelora_fencing::restart_plan::StayReason;
 use apelora_fencing::{ProofKind, ReasonCode, Way};
+use apelora_status::document::PlanKind;
 use apelora_status::forecast::{Doubt, Forecast};
 
 use crate::instances::Placed;

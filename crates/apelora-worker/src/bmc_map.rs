@@ -2,7 +2,6 @@
 
 pub mod edit;
 
-use apelora_fencing_config::parse_bmc_map;
 use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -10,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::{BmcMap, MapState};
+use apelora_fencing_config::parse_bmc_map;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};

@@ -1,6 +1,5 @@
 //! Reads the roster of the network lease, and asks its agents over UDP.
 
-use apelora_status::text::Describe as _;
 use std::fmt::Debug;
 use std::future::pending;
 use std::io::{self, Read as _};
@@ -11,6 +10,7 @@ use std::time::Duration;
 
 use apelora_lease::wire::{LEADER, MAX_DATAGRAM, Wire};
 use apelora_lease::{Message, Orders, Roster, Round};
+use apelora_status::text::Describe as _;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::net::UdpSocket;

@@ -5,13 +5,12 @@ use std::time::Duration;
 use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::recovery::{InstanceId, RecoveryRow};
-use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::stored_rows::ProofRow;
 use apelora_fencing::wait::Wait;
 use apelora_leader::Supervisor;
 use apelora_leader::recovery::{InstanceState, InstanceView, RecoveryView, RestartKey};
 use apelora_status::OpenEnum;
-use apelora_status::document::{Activity, InstanceStatus};
+use apelora_status::document::{Activity, InstanceStatus, PlanKind};
 use apelora_status::outage::{InstanceSample, RunState};
 
 /// What each instance of the member adds to [`Wait::Autostart`], because Incus starts them in turn.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::cluster_view::Healing;
-use apelora_fencing::restart_plan::PlanKind;
 use apelora_status::condition::{inspection_hint, persistent_reason_text, transient_reason_text};
+use apelora_status::document::PlanKind;
 use apelora_status::time::format_duration;
 
 use super::{Condition, MemberState, Situation};

@@ -2,9 +2,8 @@
 
 use apelora_fencing::MemberName;
 use apelora_fencing::recovery::RestartStep;
-use apelora_fencing::restart_plan::PlanKind;
 use apelora_status::OpenEnum;
-use apelora_status::document::{Activity, InstanceStatus};
+use apelora_status::document::{Activity, InstanceStatus, PlanKind};
 
 /// Counts a failed member's instances by the state of their restart.
 #[derive(Debug, Default)]

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::ListedStatus;
-use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::stored_rows::Boot;
 use apelora_fencing::wait::{FLAPPING_FAILURES, FLAPPING_TIME, Wait};
-use apelora_status::document::InstanceStatus;
+use apelora_status::document::{InstanceStatus, PlanKind};
 use apelora_status::foreign_text::shell_quote;
 use apelora_status::time::format_duration;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-// A member's agent is built without the rest of this crate, so the lease protocol defines these four itself.
+// `apelora-lease` is below this crate and needs these four, so it defines them and checks their relation.
 pub use apelora_lease::{LEASE, QUOTE_VALID, SILENCE, WAIT};
 
 use super::{Limits, ns, secs};

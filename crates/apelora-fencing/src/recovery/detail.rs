@@ -9,7 +9,10 @@ use crate::invariant::Invariant;
 use crate::obstacle::Obstacle;
 use crate::restart_plan::StayReason;
 
-/// The latest result of a restart. Decisions use only [`Self::is_empty`].
+/// The latest result of a restart.
+///
+/// Decisions use only [`Self::is_empty`]. Equality decides whether the row is stored again, so a new leader writes a row
+/// once more when it replaces a stored text with the typed value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub enum RestartDetail {
     /// There is nothing to report.

@@ -1,11 +1,11 @@
 //! This host's files, seen as the parts of a shared configuration.
 
-use apelora_fencing_config::parse_bmc_map;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use apelora_fencing::bmc_map::{Access, BmcMap};
+use apelora_fencing_config::parse_bmc_map;
 use apelora_fencing_config::strict_json::plain_json;
 use apelora_sharing::{Items, Key};
 use apelora_worker::secret::PASSWORDS_FILE;

@@ -1,10 +1,10 @@
 //! Refuses a configuration that the services could not use. It would stop them on all hosts at once.
 
-use apelora_fencing_config::parse_bmc_map;
 use std::path::{Component, Path};
 use std::process::Command;
 
 use apelora_fencing::bmc_map::{BmcMap, SecretName};
+use apelora_fencing_config::parse_bmc_map;
 use apelora_server::user_file;
 use apelora_sharing::{Database, Edits, Host, Items, Key, Role, edits_between};
 use apelora_worker::secret::PASSWORDS_FILE;

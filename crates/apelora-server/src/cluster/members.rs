@@ -9,9 +9,8 @@ use apelora_api::{
     Status, StoredProof,
 };
 use apelora_fencing::ids::MemberName;
-use apelora_fencing::restart_plan::PlanKind;
 use apelora_maintenance::json::format_iso;
-use apelora_status::document::MemberStatus;
+use apelora_status::document::{MemberStatus, PlanKind};
 use apelora_status::text::Describe as _;
 use apelora_store::{EntryWithNode, ProofDetails, ProofQuery, RecordQuery, StoredInstance, StoredRecovery};
 use axum::extract::Path;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use apelora_fencing::ids::MemberName;
 use serde::{Deserialize, Serialize};
 
 use super::tracker::GAP_SECS;
 use super::{Gap, Outage, OutageEvent, UnixTime};
-use apelora_fencing::ids::MemberName;
 
 /// For how long a leader must get no answer. The first requests of a worker that starts with its host may fail.
 const UNANSWERED_SECS: u64 = 10;

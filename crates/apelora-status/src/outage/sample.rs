@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use apelora_lease::{Closure, Time};
-
 use apelora_fencing::ids::MemberName;
 use apelora_fencing::recovery::InstanceId;
+use apelora_lease::{Closure, Time};
 
 /// What the leader sees of the cluster at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use apelora_fencing::ids::MemberName;
+use apelora_fencing::recovery::InstanceId;
 use serde::{Deserialize, Serialize};
 
 use super::cluster::{ClusterOutage, ClusterWatch};
 use super::hindsight::{Hindsight, PastDowntime};
 use super::sample::{InstanceSample, LastAnswer, Liveness, MemberSample, RunState, Sample};
 use super::{Cause, InstanceDowntime, InstanceEnd, Outage, ServerDowntime, UnixTime};
-use apelora_fencing::ids::MemberName;
-use apelora_fencing::recovery::InstanceId;
 
 /// A longer time without a member list counts as not watched. A leader takes a sample at least every 10 s.
 pub(super) const GAP_SECS: u64 = 30;

@@ -4,13 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
-use strum::{Display, IntoStaticStr};
-
 use apelora_fencing::ids::MemberName;
 use apelora_fencing::storage_lease::{
     DistrustReason, HostRow, HostState, LeaseConfig, LeaseReading, LeaseWatch, RecordedLease,
 };
+use serde::Serialize;
+use strum::{Display, IntoStaticStr};
 
 /// What the readings of one lease prove so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Display)]

@@ -124,6 +124,12 @@ mod tests {
     }
 
     #[test]
+    fn own_hindrances_name_their_cause() {
+        assert!(hindrance_text(OwnHindrance::DiskBroken).contains("cannot write to its disk"));
+        assert_eq!(hindrance_text(OwnHindrance::BootBarred), "a peer has barred its current boot; reboot it");
+    }
+
+    #[test]
     fn an_invalid_roster_names_its_defect() {
         for (error, text) in [
             (RosterError::Size(2), "the network lease needs 3 to 50 members, not 2"),

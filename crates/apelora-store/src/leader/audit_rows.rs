@@ -19,7 +19,6 @@ use uuid::Uuid;
 use super::evidence::{self, NewEvidence};
 use super::fence_record::StoredRecord;
 use super::member::lease_json;
-
 use super::transaction::to_i64;
 use crate::engine::DbTime;
 use crate::table::audit::NewAuditRow;

@@ -1,5 +1,6 @@
 //! Members, table `apelora_member`: their last known state, and the state of their `fault` entries.
 
+use apelora_status::text::INVALID_UUID;
 use std::collections::{BTreeMap, BTreeSet};
 
 use apelora_fencing::cluster_view::HeartbeatTime;
@@ -336,7 +337,7 @@ pub(super) async fn set_fault_progress(
 }
 
 fn parse_hardware(text: &str) -> Result<SystemUuid, DbError> {
-    text.parse().map_err(|e| DbError::corrupt(format!("{TABLE}: hardware_uuid '{text}': {e}")))
+    text.parse().map_err(|_| DbError::corrupt(format!("{TABLE}: hardware_uuid '{text}': {INVALID_UUID}")))
 }
 
 fn parse_boot(text: Option<&str>, at: Option<i64>) -> Result<Boot<memory_store::DbTime>, DbError> {

@@ -9,7 +9,6 @@
 //! The first four start by locking the member's row, so they never overlap with the leader's transactions on
 //! that member.
 
-use apelora_status::text::ReasonText as _;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -21,6 +20,7 @@ use apelora_fencing::reason::ReasonCode;
 use apelora_fencing::stored_rows::Boot;
 use apelora_fencing::write::{AuditAction, AuditRow, CheckFinding};
 use apelora_maintenance::{Authority, Scope, Stamp};
+use apelora_status::text::ReasonText as _;
 use futures_util::future::BoxFuture;
 use serde_json::json;
 use uuid::Uuid;

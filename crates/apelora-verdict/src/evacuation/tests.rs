@@ -1,5 +1,6 @@
-use super::*;
 use apelora_fencing::restart_plan::{GroupRule, MemberCapacity, PlacementGroup, Scheduler};
+
+use super::*;
 
 fn web() -> InstanceId {
     InstanceId::new("shop", "web")

@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use apelora_fencing::network_lease::NetworkLeaseInput;
 use apelora_fencing::proof::{SendPermit, SendReport};
-use apelora_leader::event::EffectOutcome;
-use apelora_leader::recovery::{Notification, RecoveryEvent};
-
 use apelora_fencing::write::Committed;
 use apelora_fencing::{BootTime, HolderId, MemberName, Ticket};
+use apelora_leader::event::EffectOutcome;
+use apelora_leader::recovery::{Notification, RecoveryEvent};
 use apelora_leader::supervisor::{Leadership, SupervisorSettings};
 use apelora_leader::{Event, Recovery, Standby, Supervisor};
 use apelora_lease::Roster;

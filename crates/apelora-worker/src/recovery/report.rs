@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use apelora_fencing::recovery::{Problem, InstanceId, RecoveryRow, RestartStep};
 use apelora_explain::recovery_text;
+use apelora_fencing::recovery::{InstanceId, Problem, RecoveryRow, RestartStep};
 use apelora_leader::recovery::RecoveryReport;
 use apelora_status::text::Describe as _;
 

@@ -1,6 +1,5 @@
 //! Simulated BMCs, with their BMC map entries and passwords.
 
-use apelora_fencing_config::parse_bmc_map;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
@@ -8,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::BmcMap;
+use apelora_fencing_config::parse_bmc_map;
 use apelora_lab::ipmi::{self, Account, Level};
 use apelora_lab::maas;
 use apelora_lab::power::Switch;

@@ -1,6 +1,5 @@
 //! `apelora bmc certificate`: shows the certificate of a BMC and pins it in the BMC map.
 
-use apelora_fencing_config::parse_bmc_map;
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::sync::Arc;
@@ -9,6 +8,7 @@ use std::time::Duration;
 use apelora_fencing::MemberName;
 use apelora_fencing::bmc_map::{Access, Address, MapEntry};
 use apelora_fencing_config::bmc_map::parse_fingerprint;
+use apelora_fencing_config::parse_bmc_map;
 use apelora_worker::bmc_map::{MapFile, edit};
 use apelora_worker::{CertificateSummary, fetch_certificate};
 use serde::Serialize;

@@ -1,12 +1,12 @@
 //! `apelora host`: lists, adds, replaces and removes the hosts that share the configuration.
 
-use apelora_fencing_config::parse_bmc_map;
 use std::io::{self, IsTerminal as _};
 use std::net::SocketAddr;
 use std::process::Command;
 use std::slice;
 use std::time::{Duration, Instant};
 
+use apelora_fencing_config::parse_bmc_map;
 use apelora_sharing::{HostReport, Role, Wish};
 use apelora_status::Product;
 use apelora_status::foreign_text::shell_quote;
@@ -20,7 +20,6 @@ use crate::command_error::CommandError;
 use crate::config::{EnvVars, Installation};
 use crate::local::files::Files;
 use crate::local::programs;
-
 use crate::local::snapshot::map_file;
 use crate::output::{Format, print, print_line, print_message, terminal_width};
 use crate::printable::printable;

@@ -110,8 +110,8 @@ fn nothing_of_the_server_can_reach_a_bmc_or_its_secret() {
     assert!(check(&crates).contains(&"apelora-server is built from apelora-redfish".to_owned()));
 }
 
-/// Tests count here too: an edit of the supervisor must compile nothing of the store or the server. Nor may an edit of a
-/// status sentence compile the core.
+/// Tests count here too: an edit of the supervisor must compile nothing of the store or the server. Outside tests, an edit of a
+/// status sentence must not compile the core either.
 #[test]
 fn only_the_worker_and_the_program_use_the_machines_of_the_leader() {
     let mut users = packages();

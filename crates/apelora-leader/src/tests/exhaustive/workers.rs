@@ -1,9 +1,7 @@
 //! Executes the effects of the two simulated workers, and advances simulated time.
 
-use super::model::*;
 use std::time::Duration;
 
-use crate::event::{BmcError, Effect, EffectOutcome, Event, Pass, ReadDone};
 use apelora_fencing::cluster_view::{
     ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, MemberReport,
     NewConnection, SecondView,
@@ -14,6 +12,9 @@ use apelora_fencing::stored_rows::Boot;
 use apelora_fencing::write::{CommitError, Write};
 use apelora_fencing::{MemberName, ReasonCode, RecordId};
 use uuid::Uuid;
+
+use super::model::*;
+use crate::event::{BmcError, Effect, EffectOutcome, Event, Pass, ReadDone};
 
 impl Exploration {
     pub(super) fn index(&self, name: &MemberName) -> usize {

@@ -21,8 +21,16 @@ const REPEATS_MAX: usize = 8;
 /// Points for a section of a runbook.
 const RUNBOOK: usize = 12;
 /// The starts of the paths that are not about operating Apelora. They get half of their points.
-const BACKGROUND: [&str; 8] =
-    ["ARCHITECTURE", "CHANGELOG", "benchmarks", "contributing", "decisions/", "safety", "tests/", "verification"];
+const BACKGROUND: [&str; 8] = [
+    "ARCHITECTURE",
+    "CHANGELOG",
+    "benchmarks",
+    "contributing",
+    "decisions/",
+    "safety",
+    "tests/",
+    "verification",
+];
 
 /// A section that matches.
 pub(super) struct SearchHit<'a> {

@@ -1,13 +1,14 @@
 //! The questions of `apelora bmc add` about one member, and the flags that answer them.
 
-use apelora_fencing_config::bmc_map::{INVALID_UUID, address_problem};
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
 use apelora_fencing::bmc_map::{Access, Address, MapEntry, Provider};
 use apelora_fencing::identity::SystemUuid;
 use apelora_fencing::{MemberName, ReasonCode};
+use apelora_fencing_config::bmc_map::address_problem;
 use apelora_fencing_config::bmc_map::parse_fingerprint;
+use apelora_status::text::INVALID_UUID;
 use apelora_worker::fetch_certificate;
 use secrecy::SecretString;
 use tokio::runtime::Runtime;

@@ -1,6 +1,5 @@
 //! Writes an entry into the BMC map, and its password into the file beside it.
 
-use apelora_fencing_config::parse_bmc_map;
 use std::fs::{self, OpenOptions, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
@@ -9,6 +8,7 @@ use std::path::PathBuf;
 use apelora_fencing::MemberName;
 use apelora_fencing::bmc_map::{Access, BmcMap, MapEntry, SecretName};
 use apelora_fencing_config::bmc_map::MapError;
+use apelora_fencing_config::parse_bmc_map;
 use apelora_worker::bmc_map::edit;
 use apelora_worker::secret::{Passwords, SecretSource as _};
 use secrecy::{ExposeSecret as _, SecretString};

@@ -1,6 +1,5 @@
 //! `network-lease enable` and `disable`: gathers the facts, and carries out the steps.
 
-use apelora_status::text::Describe as _;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -13,6 +12,7 @@ use apelora_lease::{BARRED_REBOOT, LEASE, Phase, Roster, Round, roster};
 use apelora_sharing::{HostReport, Key};
 use apelora_status::Product;
 use apelora_status::condition::MemberState;
+use apelora_status::text::Describe as _;
 
 use super::layout::{Layout, address_of, moved_hosts};
 use super::networks;
