@@ -8,6 +8,7 @@ pub mod document;
 pub mod forecast;
 pub mod foreign_text;
 pub mod layout;
+pub mod leader_rows;
 pub mod network_lease;
 mod open_enum;
 pub mod outage;

@@ -62,14 +62,15 @@ use uuid::Uuid;
 use crate::engine::{Conn, DbError, Pools};
 use crate::{Store, StoreError};
 
+pub use apelora_status::leader_rows::{LeaseState, StatusRow};
 pub use config::LeaderConfig;
 pub use member_node::MemberNode;
 pub use node_creation::CreatedNode;
 pub use operator_writes::{ConfirmedOff, MemberFlag, OffConfirmation, OperatorWriteError};
 pub use outages::{OpenOutages, TimedSample};
 pub use row_types::{
-    EvidenceRow, FenceRecord, LeaseState, MemberDetails, PastState, ProofDetails, ProofQuery, RecordQuery,
-    StatusRow, StoredCheck, StoredInstance, StoredRecovery, Warning, WriteResult,
+    EvidenceRow, FenceRecord, MemberDetails, PastState, ProofDetails, ProofQuery, RecordQuery, StoredCheck,
+    StoredInstance, StoredRecovery, Warning, WriteResult,
 };
 pub use shutdown_lock::TakenShutdownLock;
 pub use workers::{DatabaseSite, GaleraComponent};
