@@ -8,6 +8,7 @@
 mod bmc_maps;
 mod brief;
 mod capacity;
+pub mod condition;
 mod double_runs;
 pub mod evacuation;
 mod facts;
@@ -23,20 +24,24 @@ pub mod move_back;
 mod notes;
 mod protection;
 mod quorum;
+mod snapshot;
 mod succession;
 mod text;
 mod upkeep;
 mod valves;
 mod ways;
 mod work_safety;
+mod world_view;
 
 use apelora_api::{Activity, Brief, Instances, Level, OpenEnum, PlacedInstance, ServerStatus, Status};
 
 pub use capacity::capacity;
 pub use facts::{CurrentPass, Facts, LeaderView, Server};
 pub use holds::verdict_on_holds;
+pub use snapshot::{Snapshot, StoredCluster, secs};
 pub use upkeep::backup_age;
 pub use work_safety::{PlannedWork, Quorums, already_out_of_service};
+pub use world_view::WorldView;
 
 use crate::instances::Placed;
 use crate::protection::{Cause, Protection};

@@ -139,7 +139,8 @@ impl AuditSearch {
         if has_rows(app, AuditQuery { member: member.clone(), limit: 1, ..AuditQuery::default() }).await? {
             return Ok(None);
         }
-        let names = app.snapshot().await?.member_names();
+        let snapshot = app.snapshot().await?;
+        let names = snapshot.cluster.member_names();
         Ok((!names.contains(&typed)).then(|| unknown_member(&typed, &names)))
     }
 
@@ -181,10 +182,10 @@ fn unknown(filter: &str, typed: &str, known: &[&str]) -> ApiError {
     ApiError::bad_request(format!("There is no {filter} '{typed}'. {advice}"))
 }
 
-fn unknown_member(typed: &MemberName, names: &BTreeSet<MemberName>) -> String {
-    let shown: Vec<_> = names.iter().take(MEMBERS_SHOWN).map(MemberName::as_str).collect();
+fn unknown_member(typed: &MemberName, names: &BTreeSet<&MemberName>) -> String {
+    let shown: Vec<_> = names.iter().take(MEMBERS_SHOWN).map(|name| name.as_str()).collect();
     let more = if names.len() > shown.len() { ", …" } else { "" };
-    let advice = match similar_name(names, typed) {
+    let advice = match similar_name(names.iter().copied(), typed) {
         Some(known) => format!("Did you mean {known}?"),
         None if names.is_empty() => "No cluster is known; for a node, filter by node".to_owned(),
         None => format!("The members are {}{more}; for a node, filter by node", shown.join(", ")),

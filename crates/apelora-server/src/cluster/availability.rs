@@ -100,7 +100,7 @@ async fn read(call: &AllowedRequest) -> Result<Availability, ApiError> {
     let mut outages = Spans::default();
     each_outage(&call.app, tracker.open, None, year_ago, |outage| outages.add(outage)).await?;
     let snapshot = call.app.snapshot().await?;
-    let listed = snapshot.report().into_iter().flat_map(|report| &report.members);
+    let listed = snapshot.cluster.report().into_iter().flat_map(|report| &report.members);
     let is_member =
         |it: &&MemberStatus| it.condition.as_ref().is_none_or(|it| it.state != MemberState::NotAMember);
     let members: Vec<_> = listed.filter(is_member).map(|status| status.member.as_str()).collect();

@@ -16,14 +16,15 @@ use apelora_fencing::proof_kind::ProofKind;
 use apelora_maintenance::{Authority, NodeFacts, Scope};
 use apelora_status::text::ReasonText as _;
 use apelora_store::{MemberFlag, OffConfirmation, OperatorWriteError};
+use apelora_verdict::condition;
 use axum::extract::Path;
 use http::StatusCode;
 use serde_json::{Map, Value};
 use tracing::{error, info, warn};
 
 use super::extractors::{AllowedRequest, Json, member_name};
+use super::members;
 use super::snapshot::ClusterSnapshot;
-use super::{condition, members};
 use crate::app::RETRY_AFTER;
 use crate::error::ApiError;
 use crate::{args, authorise};
@@ -97,9 +98,9 @@ fn conflict_if_running(
     incarnation: Incarnation,
 ) -> Option<ApiError> {
     let row = &snapshot.stored_member(member)?.row;
-    let evidence = condition::evidence_of_running(snapshot, member)
+    let evidence = condition::evidence_of_running(&snapshot.cluster, member)
         .filter(|_| !row.online && row.incarnation == incarnation)?;
-    let current = condition::for_member(snapshot, member);
+    let current = condition::for_member(&snapshot.cluster, member);
     let hint = if current.will_be_switched_off { " No confirmation is needed." } else { "" };
     let warning = format!(
         "Member {member} is not confirmed off: {evidence}. {member}: {}.{hint} If it runs, its instances \

@@ -4,12 +4,12 @@ use apelora_api::{Evidence, FenceRecord, FenceRecords, OpenEnum, Reason, RecordW
 use apelora_fencing::ids::RecordId;
 use apelora_maintenance::json::format_iso;
 use apelora_store::{EvidenceRow, FenceRecord as Row, RecordQuery};
+use apelora_verdict::secs;
 use axum::extract::Path;
 use serde_json::Value;
 use uuid::Uuid;
 
 use super::extractors::{AllowedRequest, Json, member_name};
-use super::snapshot::secs;
 use crate::app::{App, store_error};
 use crate::args::PAGE_MAX;
 use crate::error::ApiError;

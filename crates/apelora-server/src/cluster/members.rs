@@ -13,12 +13,13 @@ use apelora_maintenance::json::format_iso;
 use apelora_status::document::{MemberStatus, PlanKind};
 use apelora_status::text::Describe as _;
 use apelora_store::{EntryWithNode, ProofDetails, ProofQuery, RecordQuery, StoredInstance, StoredRecovery};
+use apelora_verdict::{condition, secs};
 use axum::extract::Path;
 use serde_json::Value;
 
 use super::extractors::{AllowedRequest, Json, member_name};
-use super::snapshot::{ClusterSnapshot, secs};
-use super::{condition, fence_records, work};
+use super::snapshot::ClusterSnapshot;
+use super::{fence_records, work};
 use crate::app::{App, binding_remedy, store_error};
 use crate::error::ApiError;
 
@@ -36,8 +37,8 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Json<Members>, ApiError
     call.request.query().deny_unknown(&[])?;
     let snapshot = call.app.snapshot().await?;
     Ok(Json(Members {
-        leader: snapshot.leader(),
-        map: snapshot.report().map(|report| BmcMapStatus::from(&report.map)),
+        leader: snapshot.cluster.leader(),
+        map: snapshot.cluster.report().map(|report| BmcMapStatus::from(&report.map)),
         members: all(&snapshot),
     }))
 }
@@ -50,7 +51,7 @@ impl App {
     pub(crate) async fn members_fingerprint(&self) -> Result<u64, ApiError> {
         let snapshot = self.snapshot().await?;
         let mut hasher = DefaultHasher::new();
-        (snapshot.has_leader(), snapshot.is_current()).hash(&mut hasher);
+        (snapshot.cluster.has_leader(), snapshot.cluster.is_current()).hash(&mut hasher);
         let status = snapshot.status();
         status.headline.hash(&mut hasher);
         status.findings.iter().for_each(|finding| finding.sentence.hash(&mut hasher));
@@ -58,10 +59,11 @@ impl App {
             (&lease.clause, lease.valve.as_ref().map(ToString::to_string), lease.is_released, &lease.unheard)
                 .hash(&mut hasher);
         }
-        for name in snapshot.member_names() {
-            let condition = condition::for_member(&snapshot, &name);
-            (condition.state.as_str(), condition.sentence, snapshot.cluster_status(&name)).hash(&mut hasher);
-            for instance in snapshot.verdict(&name).iter().flat_map(|verdict| &verdict.instances) {
+        for name in snapshot.cluster.member_names() {
+            let condition = condition::for_member(&snapshot.cluster, name);
+            (condition.state.as_str(), condition.sentence, snapshot.cluster.cluster_status(name))
+                .hash(&mut hasher);
+            for instance in snapshot.cluster.verdict(name).iter().flat_map(|verdict| &verdict.instances) {
                 (&instance.name, &instance.sentence).hash(&mut hasher);
             }
             name.as_str().hash(&mut hasher);
@@ -101,13 +103,13 @@ pub(super) async fn explain(
     call.request.query().deny_unknown(&[])?;
     let (snapshot, name) = find(&call.app, &name).await?;
     Ok(Json(Explanation {
-        leader: snapshot.leader(),
+        leader: snapshot.cluster.leader(),
         member: name.to_string(),
-        condition: condition::for_member(&snapshot, &name).into(),
+        condition: condition::for_member(&snapshot.cluster, &name).into(),
         judged: last_verdict(&snapshot, &name),
         guards: guards(&snapshot, &name),
-        network_lease: snapshot.network_lease(&name),
-        world: snapshot.world().cloned(),
+        network_lease: snapshot.cluster.network_lease(&name),
+        world: snapshot.cluster.world(),
     }))
 }
 
@@ -115,11 +117,11 @@ pub(super) async fn explain(
 pub(super) async fn find(app: &App, name: &str) -> Result<(ClusterSnapshot, MemberName), ApiError> {
     let name = member_name(name)?;
     let snapshot = app.snapshot().await?;
-    let names = snapshot.member_names();
+    let names = snapshot.cluster.member_names();
     if names.contains(&name) {
         return Ok((snapshot, name));
     }
-    let hint = similar_name(&names, &name).map(|known| format!(" Did you mean {known}?")).unwrap_or_default();
+    let hint = similar_name(names, &name).map(|known| format!(" Did you mean {known}?")).unwrap_or_default();
     Err(ApiError::not_found(format!("Member {name} could not be found.{hint}")))
 }
 
@@ -134,17 +136,17 @@ pub(super) fn similar_name<'a>(
 
 pub(super) fn all(snapshot: &ClusterSnapshot) -> Vec<Member> {
     let status = snapshot.status();
-    snapshot.member_names().iter().map(|name| member(snapshot, &status, name)).collect()
+    snapshot.cluster.member_names().into_iter().map(|name| member(snapshot, &status, name)).collect()
 }
 
 fn member(snapshot: &ClusterSnapshot, status: &Status, name: &MemberName) -> Member {
-    let (stored, verdict) = (snapshot.stored_member(name), snapshot.verdict(name));
+    let (stored, verdict) = (snapshot.stored_member(name), snapshot.cluster.verdict(name));
     let row = stored.map(|stored| stored.row.clone()).unwrap_or_default();
     Member {
         name: name.to_string(),
-        condition: condition::for_member(snapshot, name).into(),
-        status: snapshot.cluster_status(name).filter(|_| snapshot.is_current()),
-        action: verdict.filter(|_| snapshot.is_current()).map(|verdict| verdict.action.clone()),
+        condition: condition::for_member(&snapshot.cluster, name).into(),
+        status: snapshot.cluster.cluster_status(name).filter(|_| snapshot.cluster.is_current()),
+        action: verdict.filter(|_| snapshot.cluster.is_current()).map(|verdict| verdict.action.clone()),
         last_judged: last_verdict(snapshot, name),
         incarnation: row.incarnation.0,
         online: row.online,
@@ -160,7 +162,7 @@ fn member(snapshot: &ClusterSnapshot, status: &Status, name: &MemberName) -> Mem
         in_progress: snapshot
             .open_record(name)
             .map(|open| OpenFenceRecord { id: open.id.0.to_string(), status: OpenEnum::Known(open.status) }),
-        provider: snapshot.map_entry(name).map(|entry| entry.provider.clone()),
+        provider: snapshot.cluster.map_entry(name).map(|entry| entry.provider.clone()),
         check: check(snapshot, verdict),
         power: power(snapshot, verdict),
         distrusted: row.distrusted,
@@ -170,7 +172,7 @@ fn member(snapshot: &ClusterSnapshot, status: &Status, name: &MemberName) -> Mem
         node_uuid: node_uuid(snapshot, name),
         instances: counts(verdict),
         protected_by: status.server(name.as_str()).map(|it| it.protected_by.clone()).unwrap_or_default(),
-        network_lease: snapshot.network_lease(name),
+        network_lease: snapshot.cluster.network_lease(name),
     }
 }
 
@@ -197,7 +199,7 @@ fn power_lock(snapshot: &ClusterSnapshot, lock: &EntryWithNode) -> PowerLock {
 fn check(snapshot: &ClusterSnapshot, verdict: Option<&MemberStatus>) -> Option<Check> {
     let check = verdict?.check.as_ref()?;
     Some(Check {
-        age_secs: secs(snapshot.current_age(check.age_ms)?),
+        age_secs: secs(snapshot.cluster.current_age(check.age_ms)?),
         good: check.reason.is_none(),
         reason: check.reason.clone().map(Reason::from),
         detail: check.detail.clone(),
@@ -207,7 +209,7 @@ fn check(snapshot: &ClusterSnapshot, verdict: Option<&MemberStatus>) -> Option<C
 fn power(snapshot: &ClusterSnapshot, verdict: Option<&MemberStatus>) -> Option<ReportedPower> {
     let reading = verdict?.power.as_ref()?;
     Some(ReportedPower {
-        age_secs: secs(snapshot.current_age(reading.age_ms)?),
+        age_secs: secs(snapshot.cluster.current_age(reading.age_ms)?),
         state: reading.state.clone(),
     })
 }
@@ -225,7 +227,7 @@ fn counts(verdict: Option<&MemberStatus>) -> InstanceCounts {
 }
 
 fn last_verdict(snapshot: &ClusterSnapshot, name: &MemberName) -> Option<MemberVerdict> {
-    let verdict = snapshot.verdict(name)?;
+    let verdict = snapshot.cluster.verdict(name)?;
     let mut reasons = Vec::new();
     for reason in verdict.guards.iter().filter_map(|guard| guard.reason.clone()) {
         if !reasons.contains(&reason) {
@@ -233,8 +235,8 @@ fn last_verdict(snapshot: &ClusterSnapshot, name: &MemberName) -> Option<MemberV
         }
     }
     Some(MemberVerdict {
-        age_secs: secs(snapshot.pass_age()?),
-        status: snapshot.cluster_status(name),
+        age_secs: secs(snapshot.cluster.pass_age()?),
+        status: snapshot.cluster.cluster_status(name),
         action: verdict.action.clone(),
         sentence: verdict.sentence.clone(),
         reasons,
@@ -242,7 +244,12 @@ fn last_verdict(snapshot: &ClusterSnapshot, name: &MemberName) -> Option<MemberV
 }
 
 fn guards(snapshot: &ClusterSnapshot, name: &MemberName) -> Vec<GuardOutcome> {
-    snapshot.verdict(name).iter().flat_map(|verdict| verdict.guards.iter().map(GuardOutcome::from)).collect()
+    snapshot
+        .cluster
+        .verdict(name)
+        .iter()
+        .flat_map(|verdict| verdict.guards.iter().map(GuardOutcome::from))
+        .collect()
 }
 
 async fn member_detail(
@@ -274,14 +281,14 @@ async fn member_detail(
     };
     let former_node_uuid = own.former_node.map(|node| node.uuid);
     Ok(MemberDetail {
-        leader: snapshot.leader(),
+        leader: snapshot.cluster.leader(),
         member: member(snapshot, &snapshot.status(), name),
         node_uuid: node_uuid(snapshot, name).or_else(|| former_node_uuid.clone()),
         former_node_uuid,
         hardware_uuid: snapshot.node(name).and_then(|node| node.hardware_uuid.clone()),
         named_node_uuid: snapshot.node(name).and_then(|node| node.mapped_uuid.clone()),
         node_remedy,
-        mapped: snapshot.map_entry(name).map(MapEntry::from),
+        mapped: snapshot.cluster.map_entry(name).map(MapEntry::from),
         guards: guards(snapshot, name),
         proofs: proofs.iter().map(proof).collect(),
         records,
@@ -316,7 +323,8 @@ fn instances(
     recoveries: &[StoredRecovery],
     inventory: &[StoredInstance],
 ) -> Vec<Instance> {
-    let planned = snapshot.verdict(name).map(|verdict| verdict.instances.as_slice()).unwrap_or_default();
+    let planned =
+        snapshot.cluster.verdict(name).map(|verdict| verdict.instances.as_slice()).unwrap_or_default();
     // Only the verdict knows whether a plan would be carried out.
     let judged = snapshot.judge(apelora_verdict::instances).instances;
     let own = judged.iter().filter(|it| it.member == name.as_str());

@@ -7,12 +7,12 @@ use std::sync::atomic::AtomicU64;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::{MemberName, ReasonCode};
 use apelora_status::condition::MemberState;
+use apelora_verdict::condition;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::condition;
 use super::snapshot::ClusterSnapshot;
 
 /// A gauge that counts the members for which `matches` returns true.
@@ -53,14 +53,15 @@ const MEMBER_GAUGES: [MemberGauge; 9] = [
         name: "cluster_members_restarts_wait",
         help: "Members that are proven off and whose instances do not restart until a person does something",
         matches: |snapshot, name| {
-            snapshot.is_current() && condition::restarts_need_operator(&condition::for_member(snapshot, name))
+            snapshot.cluster.is_current()
+                && condition::restarts_need_operator(&condition::for_member(&snapshot.cluster, name))
         },
     },
     MemberGauge {
         name: "cluster_members_still_running",
         help: "Members that are Offline but still run, and are left on for a limited time",
         matches: |snapshot, name| {
-            let reason = condition::for_member(snapshot, name).reason;
+            let reason = condition::for_member(&snapshot.cluster, name).reason;
             reason.as_deref() == Some(ReasonCode::StillRuns.as_str())
         },
     },
@@ -68,7 +69,7 @@ const MEMBER_GAUGES: [MemberGauge; 9] = [
         name: "cluster_members_boot_awaited",
         help: "Members that may be booting and whose instances are down meanwhile",
         matches: |snapshot, name| {
-            let condition = condition::for_member(snapshot, name);
+            let condition = condition::for_member(&snapshot.cluster, name);
             let is_rebooting = snapshot.stored_member(name).is_some_and(|stored| {
                 stored.row.shutdown_lock.is_some() && !stored.row.online && !stored.row.is_proven_off()
             });
@@ -85,16 +86,16 @@ fn is_fenced(snapshot: &ClusterSnapshot, name: &MemberName) -> bool {
 ///
 /// If the leader's report is stale, no member counts as Offline. A separate metric shows the report's age.
 fn is_unproven(snapshot: &ClusterSnapshot, name: &MemberName) -> bool {
-    snapshot.is_current()
-        && snapshot.cluster_status(name) == Some(ListedStatus::Offline)
+    snapshot.cluster.is_current()
+        && snapshot.cluster.cluster_status(name) == Some(ListedStatus::Offline)
         && !is_fenced(snapshot, name)
         && snapshot.stored_member(name).is_none_or(|stored| stored.row.sole_shutdown_lock().is_none())
 }
 
 fn has_hardware_mismatch(snapshot: &ClusterSnapshot, name: &MemberName) -> bool {
-    let mut guards = snapshot.verdict(name).into_iter().flat_map(|verdict| &verdict.guards);
+    let mut guards = snapshot.cluster.verdict(name).into_iter().flat_map(|verdict| &verdict.guards);
     let mismatch = ReasonCode::HardwareMismatch;
-    snapshot.is_current()
+    snapshot.cluster.is_current()
         && guards.any(|guard| guard.reason.as_ref().is_some_and(|reason| *reason == mismatch))
 }
 
@@ -151,9 +152,9 @@ impl ClusterGauges {
 
     /// Updates all gauges from a snapshot.
     pub(crate) fn set(&self, snapshot: &ClusterSnapshot) {
-        self.has_leader.set(snapshot.has_leader().into());
+        self.has_leader.set(snapshot.cluster.has_leader().into());
         self.status_age.clear();
-        if let Some(age) = snapshot.report_age() {
+        if let Some(age) = snapshot.cluster.report_age() {
             self.status_age.get_or_create(&NoLabels {}).set(age.as_secs_f64());
         }
         self.backup_age.clear();
@@ -169,7 +170,7 @@ impl ClusterGauges {
         self.servers.set(to_i64(status.servers.len()));
         self.protected.set(to_i64(status.protected));
         self.instances_down.set(to_i64(status.down.len()));
-        let names = snapshot.member_names();
+        let names = snapshot.cluster.member_names();
         for (MemberGauge { matches, .. }, gauge) in MEMBER_GAUGES.iter().zip(&self.members) {
             let count = names.iter().filter(|name| matches(snapshot, name)).count();
             gauge.set(to_i64(count));

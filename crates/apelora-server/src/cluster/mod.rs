@@ -7,7 +7,6 @@
 mod audit;
 mod audit_search;
 mod availability;
-mod condition;
 mod confirmations;
 mod csv;
 mod extractors;

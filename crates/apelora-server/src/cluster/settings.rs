@@ -15,10 +15,10 @@ use crate::error::ApiError;
 pub(super) async fn show(call: AllowedRequest) -> Result<Json<Settings>, ApiError> {
     call.request.query().deny_unknown(&[])?;
     let snapshot = call.app.snapshot().await?;
-    let report = snapshot.report();
+    let report = snapshot.cluster.report();
     Ok(Json(Settings {
-        leader: snapshot.leader(),
-        next_dry_run: snapshot.leading_worker().map(|worker| worker.dry_run),
+        leader: snapshot.cluster.leader(),
+        next_dry_run: snapshot.cluster.leading_worker().map(|worker| worker.dry_run),
         worker: report.iter().flat_map(|report| report.settings.iter().map(Setting::from)).collect(),
         server: call.app.settings().iter().map(Setting::from).collect(),
         map: report.map(|report| BmcMapStatus::from(&report.map)),

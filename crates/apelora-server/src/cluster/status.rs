@@ -1,10 +1,8 @@
 //! Handlers for the verdict on the cluster, the list of all instances, and the capacity.
 
 use apelora_api::{Capacity, Instances, Status};
-use apelora_fencing::MemberName;
-use apelora_verdict::{CurrentPass, Facts, LeaderView, Server};
+use apelora_verdict::{Facts, Server};
 
-use super::condition;
 use super::extractors::{AllowedRequest, Json};
 use super::snapshot::ClusterSnapshot;
 use crate::app::{App, store_error};
@@ -47,7 +45,7 @@ pub(super) async fn capacity(call: AllowedRequest) -> Result<Json<Capacity>, Api
     let snapshot = call.app.snapshot().await?;
     let inventory = call.app.store().inventory().await.map_err(store_error)?;
     let instances: Vec<_> = inventory.iter().map(|stored| &stored.instance).collect();
-    let reading = snapshot.report().and_then(|report| report.capacity.as_ref());
+    let reading = snapshot.cluster.report().and_then(|report| report.capacity.as_ref());
     Ok(Json(snapshot.judge(|facts| apelora_verdict::capacity(facts, reading, &instances))))
 }
 
@@ -72,13 +70,11 @@ impl ClusterSnapshot {
 
     /// Calls `judge` with the facts of this snapshot.
     pub(super) fn judge<T>(&self, judge: impl FnOnce(&Facts<'_>) -> T) -> T {
-        let names = self.member_names();
+        let mut facts = self.cluster.facts();
+        for server in &mut facts.servers {
+            self.add_node(server);
+        }
         judge(&Facts {
-            watch: self.watch(),
-            is_after_gap: self.outages.has_just_resumed(),
-            recent_outage: self.outages.recent_cluster_outage(),
-            servers: names.iter().map(|name| self.server(name)).collect(),
-            workers: self.workers().collect(),
             shared: self.shared(),
             doubtful_settings: &self.doubtful_settings,
             own_upkeep: Some(&self.upkeep),
@@ -89,53 +85,20 @@ impl ClusterSnapshot {
                 .targets()
                 .iter()
                 .any(|target| target.failing || !messages::is_heartbeat(target)),
+            ..facts
         })
     }
 
-    fn watch(&self) -> LeaderView<'_> {
-        match self.report() {
-            Some(report) if self.is_current() => LeaderView::Current(CurrentPass {
-                worker: self.leading_worker(),
-                problem: report
-                    .pass
-                    .as_ref()
-                    .and_then(|pass| Some((pass.problem.as_deref()?, self.current_age(pass.list_age_ms)?))),
-                responders: report
-                    .pass
-                    .as_ref()
-                    .map_or([None; 2], |pass| [pass.responder.as_ref(), pass.second.as_ref()]),
-                refuses_certificate: report.pass.as_ref().is_some_and(|pass| pass.refuses_certificate),
-                map: &report.map,
-                lease_problems: &report.lease_problems,
-                layout: &report.layout,
-                roster_problem: report.roster_problem.as_deref(),
-                product: report.product,
-            }),
-            _ if self.is_in_doubt() => LeaderView::Unknown(self.leader().sentence),
-            _ if self.is_taking_over() => LeaderView::Changing(self.leader().sentence),
-            _ => LeaderView::Stale(self.leader().sentence),
-        }
-    }
-
-    fn server<'a>(&'a self, name: &'a MemberName) -> Server<'a> {
-        let node = self.node(name);
-        let bound = node.and_then(|node| node.node.as_ref());
-        Server {
-            name,
-            listed: self.cluster_status(name),
-            condition: condition::for_member(self, name),
-            status: self.verdict(name),
-            network_lease: self.network_lease(name),
-            proof: self.proof_kind(name),
-            is_locked: self.stored_member(name).is_some_and(|stored| stored.row.is_locked()),
-            has_failed: self.outages.has_failed(name),
-            double_run: self.stored_member(name).and_then(|stored| stored.row.double_run.as_ref()),
-            is_overdue: self.power_locks(name).iter().any(|lock| self.is_overdue(lock)),
-            // A tenant can choose a node's name, and commands in findings are not escaped.
-            node: bound
-                .map(|node| node.name.as_deref().filter(|own| *own == name.as_str()).unwrap_or(&node.uuid)),
-            former_node: node.and_then(|node| node.former_node.as_ref()).map(|node| node.uuid.as_str()),
-            is_in_maintenance: node.is_some_and(|node| node.in_maintenance),
-        }
+    fn add_node<'a>(&'a self, server: &mut Server<'a>) {
+        let name = server.name;
+        let Some(node) = self.node(name) else { return };
+        server.is_overdue = node.power_locks.iter().any(|lock| self.is_overdue(lock));
+        // A tenant can choose a node's name, and commands in findings are not escaped.
+        server.node = node
+            .node
+            .as_ref()
+            .map(|node| node.name.as_deref().filter(|own| *own == name.as_str()).unwrap_or(&node.uuid));
+        server.former_node = node.former_node.as_ref().map(|node| node.uuid.as_str());
+        server.is_in_maintenance = node.in_maintenance;
     }
 }

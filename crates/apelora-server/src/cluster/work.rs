@@ -7,15 +7,15 @@ use apelora_fencing::MemberName;
 use apelora_maintenance::entry_types::POWER_LOCK;
 use apelora_maintenance::{NewEntry, Operation, json};
 use apelora_status::condition::MemberState;
-use apelora_verdict::{PlannedWork, Quorums};
+use apelora_verdict::{PlannedWork, Quorums, condition};
 use axum::extract::Path;
 use http::StatusCode;
 use serde_json::{Map, Value};
 
 use super::confirmations::{bool_field, parse_body, parse_reason};
 use super::extractors::{AllowedRequest, Json};
+use super::members;
 use super::snapshot::ClusterSnapshot;
-use super::{condition, members};
 use crate::Microversion;
 use crate::app::{RequestContext, binding_remedy};
 use crate::authorise::{self, authorise};
@@ -36,7 +36,7 @@ fn with_work<T>(
     Some(check(PlannedWork {
         member,
         all: &all,
-        leader: &snapshot.leader(),
+        leader: &snapshot.cluster.leader(),
         quorums: &snapshot.judge(Quorums::of),
     }))
 }
@@ -83,8 +83,9 @@ pub(super) async fn lock_if_safe(
 
     // The snapshot may be older than a lock, so the transaction checks the locks again.
     let require_no_lock = |locked: &BTreeSet<MemberName>| {
-        let is_member =
-            |name: &&MemberName| condition::for_member(&snapshot, name).state != MemberState::NotAMember;
+        let is_member = |name: &&MemberName| {
+            condition::for_member(&snapshot.cluster, name).state != MemberState::NotAMember
+        };
         let other = locked.iter().find(is_member);
         other.map_or(Ok(()), |other| Err(not_safe(&format!("{other} has just been locked."))))
     };

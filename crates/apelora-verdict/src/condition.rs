@@ -2,16 +2,17 @@
 
 use apelora_fencing::ids::MemberName;
 use apelora_fencing::proof::PowerState;
+use apelora_fencing::stored_rows::MemberRow;
 use apelora_status::condition::{Condition, MemberState};
 use apelora_status::time::format_duration;
 
-use super::snapshot::ClusterSnapshot;
+use crate::Snapshot;
 
 /// Returns the member's condition.
-pub(super) fn for_member(snapshot: &ClusterSnapshot, name: &MemberName) -> Condition {
+pub fn for_member(snapshot: &Snapshot, name: &MemberName) -> Condition {
     let verdict = snapshot.verdict(name);
     let last = verdict.and_then(|verdict| verdict.condition.as_ref());
-    let proof = snapshot.stored_member(name).and_then(|stored| stored.row.valid_proof());
+    let proof = snapshot.member_row(name).and_then(MemberRow::valid_proof);
     if let Some(proof) = proof.filter(|proof| proof.kind.rules().is_persons_word)
         && !last.is_some_and(|last| is_off(last.state) || last.state == MemberState::NotAMember)
         // A pass after the confirmation has judged the member, unless that has left the cluster.
@@ -35,12 +36,12 @@ const fn is_off(state: MemberState) -> bool {
 }
 
 /// Whether a member is proven off, but its instances cannot restart until an operator acts.
-pub(super) fn restarts_need_operator(condition: &Condition) -> bool {
+pub fn restarts_need_operator(condition: &Condition) -> bool {
     is_off(condition.state) && condition.needs_person
 }
 
 /// Describes any evidence that the member is running: a response from the member, or a BMC reading.
-pub(super) fn evidence_of_running(snapshot: &ClusterSnapshot, name: &MemberName) -> Option<String> {
+pub fn evidence_of_running(snapshot: &Snapshot, name: &MemberName) -> Option<String> {
     let verdict = snapshot.verdict(name)?;
     if verdict.answers && snapshot.is_current() {
         return Some("it answers at its own address".to_owned());

@@ -1,0 +1,497 @@
+//! A snapshot of the cluster: database rows and the leader's last report.
+//!
+//! The report comes from another process, which may have another version or may have stopped. The report
+//! counts as current only while the leader's latest pass is recent. An older report is shown as the last
+//! known state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use apelora_api::{Leader, LeaderState, NetworkLease, OpenEnum, Unarmed};
+use apelora_fencing::cluster_view::ListedStatus;
+use apelora_fencing::ids::{HolderId, MemberName};
+use apelora_fencing::proof_kind::ProofKind;
+use apelora_fencing::stored_rows::MemberRow;
+use apelora_status::document::{
+    DRY_RUN_SETTING, MappedStatus, MemberStatus, PassStatus, StatusDocument, ValueSource,
+};
+use apelora_status::leader_rows::{LeaseState, StatusRow};
+use apelora_status::outage::OutageTracker;
+use apelora_status::time::format_duration;
+use apelora_status::worker_report::WorkerReport;
+use serde_json::Value;
+
+use crate::condition;
+use crate::facts::{CurrentPass, Facts, LeaderView, Server};
+use crate::world_view::{MemberView, WorldView};
+
+/// Maximum age of the leader's latest pass for its report to count as current.
+///
+/// The value equals the lifetime of the leader lease, after which another worker can take over.
+const PASS_AGE_MAX: Duration = Duration::from_secs(30);
+/// Maximum age of a report whose word on a release counts. A leader that works reports every 10 s, and at each change.
+const RELEASE_AGE_MAX: Duration = Duration::from_secs(15);
+
+/// The leader's status document, with a lenient view of its world.
+type Report = StatusDocument<WorldView>;
+
+/// The rows that a [`Snapshot`] is built from.
+#[derive(Clone, Debug)]
+pub struct StoredCluster {
+    /// The stored members.
+    pub members: BTreeMap<MemberName, MemberRow>,
+    /// The leader lease.
+    pub lease: LeaseState,
+    /// The last published status document.
+    pub status: Option<StatusRow>,
+    /// The reports of the workers that run.
+    pub workers: Vec<(HolderId, WorkerReport)>,
+    /// The outages that have not ended.
+    pub outages: OutageTracker,
+    /// Whether the database has quorum. If not, the snapshot contains the last known state.
+    pub has_majority: bool,
+}
+
+/// The stored state of the cluster, with the latest status document.
+#[derive(Debug)]
+pub struct Snapshot {
+    stored: StoredCluster,
+    /// The leader's status report, or why it could not be parsed.
+    report: Option<serde_json::Result<Report>>,
+}
+
+impl Snapshot {
+    /// Parses the status document. If that fails, [`Self::leader`] reports the error.
+    pub fn new(mut stored: StoredCluster) -> Self {
+        for (_, report) in &mut stored.workers {
+            // A worker reports less often than it acts on the switch.
+            report.dry_run = report.is_dry_run(stored.lease.enabled);
+        }
+        Self { report: stored.status.as_ref().map(|row| serde_json::from_str(&row.document)), stored }
+    }
+
+    /// Returns the leader's status document; `None` if there is none, or it cannot be parsed.
+    pub fn report(&self) -> Option<&Report> {
+        self.report.as_ref()?.as_ref().ok()
+    }
+
+    fn pass(&self) -> Option<&PassStatus<WorldView>> {
+        self.report()?.pass.as_ref()
+    }
+
+    /// Returns the age of the leader's report.
+    pub fn report_age(&self) -> Option<Duration> {
+        self.stored.status.as_ref().map(|row| row.age)
+    }
+
+    /// Returns the current age of an event that was `reported_ms` old when the leader reported it.
+    pub fn current_age(&self, reported_ms: u64) -> Option<Duration> {
+        Some(self.report_age()?.saturating_add(Duration::from_millis(reported_ms)))
+    }
+
+    /// Returns the time since the leader last evaluated the members.
+    pub fn pass_age(&self) -> Option<Duration> {
+        self.current_age(self.pass()?.age_ms)
+    }
+
+    /// Whether the leader's latest pass is recent and the database has quorum.
+    pub fn is_current(&self) -> bool {
+        self.stored.has_majority && self.pass_age().is_some_and(|age| age <= PASS_AGE_MAX)
+    }
+
+    /// Returns the input of the leader's latest decision, as JSON. Each call parses the document again.
+    pub fn world(&self) -> Option<Value> {
+        let report: StatusDocument<Value> =
+            serde_json::from_str(&self.stored.status.as_ref()?.document).ok()?;
+        Some(report.pass?.world)
+    }
+
+    /// Returns the member's status in the cluster, as of the latest pass.
+    pub fn cluster_status(&self, member: &MemberName) -> Option<ListedStatus> {
+        self.member_facts(member)?.status.clone()
+    }
+
+    fn member_facts(&self, member: &MemberName) -> Option<&MemberView> {
+        self.pass()?.world.member(member)
+    }
+
+    /// Returns the kind of the member's proof. One that has just ended counts while the report still relies on it.
+    fn proof_kind(&self, member: &MemberName) -> Option<ProofKind> {
+        let stored = self.member_row(member).and_then(MemberRow::valid_proof);
+        stored.map(|proof| proof.kind).or_else(|| self.member_facts(member)?.proof)
+    }
+
+    /// Returns the member's network lease; `None` while that is off.
+    ///
+    /// People pull cables after a release, so that counts only if nothing can have armed the member since the report.
+    pub fn network_lease(&self, member: &MemberName) -> Option<NetworkLease> {
+        let Some(lease) =
+            self.verdict(member).and_then(|it| it.network_lease.as_ref()).map(NetworkLease::from)
+        else {
+            // The leader may lack the roster, or be too old for it.
+            return self
+                .stored
+                .workers
+                .iter()
+                .any(|(_, report)| report.agents.is_some())
+                .then(NetworkLease::outdated);
+        };
+        if !self.is_current() {
+            return Some(NetworkLease::outdated());
+        }
+        let is_fresh = |row: &StatusRow| row.epoch == self.stored.lease.epoch && row.age <= RELEASE_AGE_MAX;
+        let was_locked = self.member_facts(member).is_some_and(|facts| facts.power_locked);
+        let is_unlocked = was_locked && !self.member_row(member).is_some_and(MemberRow::is_locked);
+        let is_enabled_since = lease.unarmed == Some(OpenEnum::Known(Unarmed::DryRun))
+            && self.leading_worker().is_some_and(|leader| !leader.dry_run);
+        let holds = self.has_leader()
+            && self.stored.status.as_ref().is_some_and(is_fresh)
+            && !is_unlocked
+            && !is_enabled_since;
+        Some(NetworkLease { is_released: lease.is_released && holds, ..lease })
+    }
+
+    /// Returns what the status document says about the member.
+    pub fn verdict(&self, member: &MemberName) -> Option<&MemberStatus> {
+        self.report()?.members.iter().find(|item| item.member == *member)
+    }
+
+    /// Returns the member's entry in the leader's BMC map.
+    pub fn map_entry(&self, member: &MemberName) -> Option<&MappedStatus> {
+        self.report()?.map.members.iter().find(|item| item.member == *member)
+    }
+
+    pub(crate) fn member_row(&self, member: &MemberName) -> Option<&MemberRow> {
+        self.stored.members.get(member)
+    }
+
+    /// Returns all members that appear in the database, the leader's verdicts or the BMC map.
+    pub fn member_names(&self) -> BTreeSet<&MemberName> {
+        let report = self.report().into_iter();
+        let with_verdict = report.clone().flat_map(|report| report.members.iter().map(|item| &item.member));
+        let mapped = report.flat_map(|report| report.map.members.iter().map(|item| &item.member));
+        self.stored.members.keys().chain(with_verdict).chain(mapped).collect()
+    }
+
+    /// Whether a worker holds the leader lease.
+    pub const fn has_leader(&self) -> bool {
+        self.stored.has_majority && self.stored.lease.expires_in.is_some()
+    }
+
+    /// Whether this server cannot know if a worker watches: it is cut off, or cannot read the leader's report.
+    const fn is_in_doubt(&self) -> bool {
+        !self.stored.has_majority || (self.has_leader() && matches!(self.report, Some(Err(_))))
+    }
+
+    /// Whether a worker can be expected to publish its first pass soon, after a leader has failed or at the start.
+    fn is_taking_over(&self) -> bool {
+        let is_recent = self.pass_age().is_some_and(|age| age <= 2 * PASS_AGE_MAX);
+        (self.stored.status.is_none() && self.has_leader())
+            || (is_recent && self.workers().any(|worker| worker.competes))
+    }
+
+    /// Returns the reports of all workers that run.
+    fn workers(&self) -> impl Iterator<Item = &WorkerReport> {
+        self.stored.workers.iter().map(|(_, report)| report)
+    }
+
+    /// Returns the report of the worker that wrote the status document, if it still holds the leader lease.
+    pub fn leading_worker(&self) -> Option<&WorkerReport> {
+        let row = self
+            .stored
+            .status
+            .as_ref()
+            .filter(|row| self.has_leader() && row.epoch == self.stored.lease.epoch)?;
+        self.stored.workers.iter().find(|(holder, _)| *holder == row.holder).map(|(_, report)| report)
+    }
+
+    /// Describes the leader and the age of its report.
+    pub fn leader(&self) -> Leader {
+        let has_leader = self.has_leader();
+        let state = if has_leader {
+            LeaderState::Leading
+        } else if self.stored.has_majority {
+            LeaderState::None
+        } else {
+            LeaderState::Unknown
+        };
+        Leader {
+            state: OpenEnum::Known(state),
+            holder: self.stored.lease.holder.filter(|_| has_leader).map(|holder| holder.0.to_string()),
+            epoch: has_leader.then_some(self.stored.lease.epoch.0),
+            lease_expires_in_secs: self.stored.lease.expires_in.map(secs),
+            worker: self.report().map(|report| report.worker.clone()),
+            dry_run: self.report().map(|report| report.dry_run),
+            status_age_secs: self.report_age().map(secs),
+            status_epoch: self.stored.status.as_ref().map(|row| row.epoch.0),
+            pass_age_secs: self.pass_age().map(secs),
+            current: self.is_current(),
+            responder: self.pass().and_then(|pass| pass.responder.clone()).map(|member| member.to_string()),
+            second: self.pass().and_then(|pass| pass.second.clone()).map(|member| member.to_string()),
+            problem: self.pass().and_then(|pass| pass.problem.clone()),
+            sentence: self.sentence(has_leader),
+        }
+    }
+
+    fn sentence(&self, has_leader: bool) -> String {
+        if !self.stored.has_majority {
+            let age = self.pass_age().map_or_else(String::new, |age| format!(" is from {} and", ago(age)));
+            return format!(
+                "The database of this host has no majority, so nothing can be changed or switched off from here. What is \
+                 shown{age} may be old: ask a server on another host, or connect this one to the others again."
+            );
+        }
+        let epoch = self.stored.lease.epoch.0;
+        let Some((row, report)) = self.stored.status.as_ref().zip(self.report.as_ref()) else {
+            return if has_leader {
+                format!("A worker has taken the lead (epoch {epoch}) and has not reported yet.")
+            } else {
+                "No worker has ever led: nothing is watched. Holds need none; a cluster needs `apelora worker`.".to_owned()
+            };
+        };
+        let report = match report {
+            Ok(report) => report,
+            Err(error) => {
+                return format!(
+                    "The report of the worker that leads cannot be read ({error}): run the same version of server and worker."
+                );
+            }
+        };
+        let worker = &report.worker;
+        let Some(pass) = self.pass_age() else {
+            return format!("Worker {worker} has taken the lead and has not judged the cluster yet.");
+        };
+        let age = ago(pass);
+        let is_replaced = self.is_taking_over() && !(has_leader && row.epoch == self.stored.lease.epoch);
+        let mut sentence = match (has_leader, self.is_current() || is_replaced) {
+            (true, true) if row.epoch == self.stored.lease.epoch => {
+                format!("Worker {worker} leads (epoch {epoch}); its last pass was {age}.")
+            }
+            (true, true) => format!(
+                "A worker has taken the lead (epoch {epoch}) and has not reported yet; the last pass of {worker} was {age}."
+            ),
+            (true, false) => format!(
+                "A worker leads (epoch {epoch}), and its last pass was {age}: look at its log. What is shown is old."
+            ),
+            (false, true) => format!("No worker leads at the moment; the last pass of {worker} was {age}."),
+            (false, false) => format!(
+                "No worker leads, and the last pass was {age}: nothing is watched and what is shown is old. Start \
+                 `apelora worker`, or look at its log."
+            ),
+        };
+        if report.dry_run {
+            // A worker that lacks the setting has only the flag.
+            let setting = report.settings.iter().find(|setting| setting.name == DRY_RUN_SETTING);
+            sentence.push_str(match setting.is_none_or(|setting| setting.source == ValueSource::Flag) {
+                true => " It runs with --dry-run and switches nothing off.",
+                false => " It is in a dry run and switches nothing off, until `apelora enable`.",
+            });
+        }
+        if let Some(problem) = self.pass().and_then(|pass| pass.problem.as_ref()) {
+            sentence.push_str(" The members could not be read: ");
+            sentence.push_str(problem);
+        }
+        sentence
+    }
+
+    /// Returns the input of the verdict, with defaults for what only an API server knows.
+    ///
+    /// The caller adds the members' nodes, the notification targets, the shared configuration and its own host's state.
+    pub fn facts(&self) -> Facts<'_> {
+        Facts {
+            watch: self.watch(),
+            is_after_gap: self.stored.outages.has_just_resumed(),
+            recent_outage: self.stored.outages.recent_cluster_outage(),
+            servers: self.member_names().into_iter().map(|name| self.server(name)).collect(),
+            workers: self.workers().collect(),
+            shared: None,
+            doubtful_settings: &[],
+            own_upkeep: None,
+            now: 0,
+            failing_targets: Vec::new(),
+            has_targets: false,
+        }
+    }
+
+    fn watch(&self) -> LeaderView<'_> {
+        match self.report() {
+            Some(report) if self.is_current() => LeaderView::Current(CurrentPass {
+                worker: self.leading_worker(),
+                problem: report
+                    .pass
+                    .as_ref()
+                    .and_then(|pass| Some((pass.problem.as_deref()?, self.current_age(pass.list_age_ms)?))),
+                responders: report
+                    .pass
+                    .as_ref()
+                    .map_or([None; 2], |pass| [pass.responder.as_ref(), pass.second.as_ref()]),
+                refuses_certificate: report.pass.as_ref().is_some_and(|pass| pass.refuses_certificate),
+                map: &report.map,
+                lease_problems: &report.lease_problems,
+                layout: &report.layout,
+                roster_problem: report.roster_problem.as_deref(),
+                product: report.product,
+            }),
+            _ if self.is_in_doubt() => LeaderView::Unknown(self.leader().sentence),
+            _ if self.is_taking_over() => LeaderView::Changing(self.leader().sentence),
+            _ => LeaderView::Stale(self.leader().sentence),
+        }
+    }
+
+    fn server<'a>(&'a self, name: &'a MemberName) -> Server<'a> {
+        let row = self.member_row(name);
+        Server {
+            name,
+            listed: self.cluster_status(name),
+            condition: condition::for_member(self, name),
+            status: self.verdict(name),
+            network_lease: self.network_lease(name),
+            proof: self.proof_kind(name),
+            is_locked: row.is_some_and(MemberRow::is_locked),
+            has_failed: self.stored.outages.has_failed(name),
+            double_run: row.and_then(|row| row.double_run.as_ref()),
+            is_overdue: false,
+            node: None,
+            former_node: None,
+            is_in_maintenance: false,
+        }
+    }
+}
+
+/// Converts a duration to seconds, rounded to tenths.
+pub fn secs(duration: Duration) -> f64 {
+    (duration.as_secs_f64() * 10.0).round() / 10.0
+}
+
+/// Formats an age.
+fn ago(age: Duration) -> String {
+    format!("{} ago", format_duration(age))
+}
+
+#[cfg(test)]
+mod tests {
+    use apelora_fencing::ids::Epoch;
+    use serde_json::json;
+    use uuid::Uuid;
+
+    use super::*;
+
+    const HOLDER: HolderId = HolderId(Uuid::nil());
+
+    /// Creates a test snapshot whose leader report was written `age` ago.
+    ///
+    /// `pass` is the time from the leader's latest pass to that report, in milliseconds.
+    fn snapshot(age: Duration, pass: Option<u64>, has_leader: bool, report_epoch: u64) -> Snapshot {
+        let world = json!({"members": [{"name": "s1", "status": "Online"}]});
+        let pass = pass.map(|age_ms| {
+            json!({"age_ms": age_ms, "responder": null, "second": null, "problem": null, "world": world})
+        });
+        let text = json!({
+            "worker": "w1", "dry_run": false, "pass": pass, "in_progress": null, "members": [], "settings": [],
+            "map": {"condition": "none", "sha256": null, "problem": null, "warnings": [], "members": []},
+        });
+        let lease = LeaseState {
+            holder: Some(HOLDER),
+            host: "w1".to_owned(),
+            epoch: Epoch(3),
+            expires_in: has_leader.then_some(Duration::from_secs(20)),
+            enabled: None,
+        };
+        let row = StatusRow { age, holder: HOLDER, epoch: Epoch(report_epoch), document: text.to_string() };
+        Snapshot::new(StoredCluster {
+            members: BTreeMap::new(),
+            lease,
+            status: Some(row),
+            workers: Vec::new(),
+            outages: OutageTracker::default(),
+            has_majority: true,
+        })
+    }
+
+    #[test]
+    fn a_report_is_current_for_thirty_seconds_after_its_pass() {
+        let secs = Duration::from_secs;
+        for (age, pass, current) in [
+            (secs(0), Some(0), true),
+            (secs(25), Some(5_000), true),
+            (secs(25), Some(5_001), false),
+            (Duration::from_nanos(30_000_000_001), Some(0), false),
+            (secs(0), Some(u64::MAX), false),
+            (Duration::MAX, Some(u64::MAX), false),
+            (secs(0), None, false),
+        ] {
+            for has_leader in [true, false] {
+                let snapshot = snapshot(age, pass, has_leader, 3);
+                assert_eq!(snapshot.is_current(), current, "{age:?} {pass:?}");
+                assert_eq!(snapshot.leader().current, current, "{age:?} {pass:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_takeover_sends_nobody_to_the_workers() {
+        for (age, has_leader, epoch, text) in [
+            (35, false, 3, "No worker leads at the moment; the last pass of w1 was 35 s ago."),
+            (35, true, 2, "A worker has taken the lead (epoch 3) and has not reported yet"),
+            (35, true, 3, "look at its log"),
+            (61, false, 3, "Start `apelora worker`"),
+        ] {
+            let mut snapshot = snapshot(Duration::from_secs(age), Some(0), has_leader, epoch);
+            snapshot.stored.workers =
+                vec![(HOLDER, WorkerReport { competes: true, ..WorkerReport::default() })];
+            let sentence = snapshot.leader().sentence;
+            assert!(sentence.contains(text), "{sentence}");
+        }
+    }
+
+    #[test]
+    fn the_sentence_says_who_leads_and_how_old_it_is() {
+        let sentence = |age, pass, has_leader, epoch| {
+            snapshot(Duration::from_secs(age), pass, has_leader, epoch).leader().sentence
+        };
+        assert_eq!(
+            sentence(3, Some(1_000), true, 3),
+            "Worker w1 leads (epoch 3); its last pass was 4 s ago."
+        );
+        for (actual, text) in [
+            (sentence(3, Some(0), true, 2), "has taken the lead (epoch 3) and has not reported yet"),
+            (sentence(3, None, true, 3), "has not judged the cluster yet"),
+            (sentence(31, Some(0), true, 3), "look at its log. What is shown is old"),
+            (
+                sentence(3, Some(0), false, 3),
+                "No worker leads at the moment; the last pass of w1 was 3 s ago",
+            ),
+            (sentence(200, Some(0), false, 3), "the last pass was 3 min ago: nothing is watched"),
+            (sentence(10_000, Some(0), false, 3), "the last pass was 2 h ago"),
+            (sentence(1_000_000, Some(0), false, 3), "the last pass was 11 days ago"),
+        ] {
+            assert!(actual.contains(text), "{actual}");
+        }
+    }
+
+    #[test]
+    fn without_a_majority_nothing_is_current() {
+        let mut snapshot = snapshot(Duration::from_secs(3), Some(0), true, 3);
+        snapshot.stored.has_majority = false;
+        let leader = snapshot.leader();
+        assert!(!leader.current && !snapshot.has_leader());
+        assert_eq!(leader.state.known(), Some(LeaderState::Unknown));
+        assert!(leader.sentence.contains("no majority"), "{}", leader.sentence);
+        assert!(leader.sentence.contains("is from 3 s ago"), "{}", leader.sentence);
+    }
+
+    #[test]
+    fn raw_world_keeps_unknown_fields() {
+        let mut snapshot = snapshot(Duration::ZERO, Some(0), true, 3);
+        let row = snapshot.stored.status.as_mut().unwrap();
+        row.document = row.document.replace(r#""status":"Online""#, r#""newer":[1]"#);
+        assert_eq!(snapshot.world(), Some(json!({"members": [{"name": "s1", "newer": [1]}]})));
+    }
+
+    #[test]
+    fn a_member_that_the_world_does_not_name_has_no_status() {
+        let snapshot = snapshot(Duration::ZERO, Some(0), true, 3);
+        assert_eq!(snapshot.cluster_status(&"s1".into()), Some(ListedStatus::Online));
+        assert_eq!(snapshot.cluster_status(&"s2".into()), None);
+    }
+}
