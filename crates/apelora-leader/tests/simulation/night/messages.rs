@@ -34,8 +34,6 @@ const FIRST_ROUND: u64 = 50_000;
 const TOLD_WITHIN: u64 = 240_000;
 /// For how long a night goes on after its last event.
 const AFTERMATH: u64 = 330_000;
-/// For how long the server takes a leader's latest pass for current. It expects a successor for as long again.
-const PASS_LIFETIME: u64 = 30_000;
 
 const FAILURES: [Fault; 4] = [
     Fault::PowerLoss { with_bmc: false },
@@ -122,8 +120,6 @@ struct Listening {
     night: Night,
     memory: Memory,
     claims: Claims,
-    /// The latest verdict that rested on a leader's pass, and its time.
-    published: Option<(u64, Status)>,
     /// The messages to the target, with their times.
     heard: Vec<(u64, Content)>,
     /// When workers were elected.
@@ -133,19 +129,6 @@ struct Listening {
 }
 
 impl Listening {
-    /// Returns the verdict as the server has it, which outlasts a leader by a moment.
-    fn verdict(&mut self) -> Option<Status> {
-        let now = self.night.now;
-        let age = self.published.as_ref().map_or(u64::MAX, |(at, _)| now - at);
-        let status = self.night.verdict(age <= 2 * PASS_LIFETIME)?;
-        if !status.servers.is_empty() {
-            self.published = Some((now, status.clone()));
-        } else if age <= PASS_LIFETIME {
-            return self.published.as_ref().map(|(_, status)| status.clone());
-        }
-        Some(status)
-    }
-
     fn play_until(&mut self, end: u64) {
         let listeners = [Listener { id: "pager".to_owned(), everything: false }];
         let (mut next, mut calls) = (FIRST_ROUND, Vec::new());
@@ -155,7 +138,7 @@ impl Listening {
             let now = next;
             next += TICK;
             // Without its database, Apelora sends nothing. The missing heartbeat then calls a person.
-            let Some(status) = self.verdict() else {
+            let Some(status) = self.night.verdict() else {
                 self.down_since.clear();
                 continue;
             };
@@ -272,7 +255,6 @@ fn night(seed: u64, verbose: bool) -> Night {
         night,
         memory: Memory::default(),
         claims: Claims::default(),
-        published: None,
         heard: Vec::new(),
         elections: BTreeSet::new(),
         down_since: BTreeMap::new(),

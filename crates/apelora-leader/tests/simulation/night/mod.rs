@@ -149,6 +149,7 @@ fn play_until(night: &mut Night, end: u64) {
 }
 
 fn perform(night: &mut Night, action: Action) {
+    night.publish_before(&action);
     match action {
         Action::Operation(operation) => night.finish_operation(*operation),
         Action::Agents => night.tick_agents(),

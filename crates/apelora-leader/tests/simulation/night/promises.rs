@@ -99,7 +99,7 @@ impl Watched {
         if overdue.is_empty() || !self.night.rng.once_in(12) {
             return;
         }
-        let Some(status) = self.night.verdict(false) else {
+        let Some(status) = self.night.verdict() else {
             return self.night.invariants.count("RED limit: the database is away");
         };
         if status.level() == Level::Down {
@@ -151,7 +151,7 @@ impl Watched {
     }
 
     fn check_green(&mut self) {
-        let status = self.night.verdict(false).expect("a healthy database");
+        let status = self.night.verdict().expect("a healthy database");
         let is_green =
             status.level() == Level::Protected && status.protected == self.night.site.servers.len();
         self.night.invariants.check("GREEN", is_green, || format!("{status:#?}"));
@@ -160,7 +160,7 @@ impl Watched {
 
     /// Crashes a member that is called protected, if there is one, and checks PROTECTED.
     fn check_protected(&mut self) {
-        let Some(status) = self.night.verdict(false) else { return };
+        let Some(status) = self.night.verdict() else { return };
         let protected: Vec<_> = status.servers.iter().filter(|server| server.protected).collect();
         if protected.is_empty() {
             return self.night.invariants.count("no member is called protected");
@@ -234,10 +234,8 @@ impl Watched {
             }
             Some(limit) => self.night.invariants.count(limit),
             None => {
-                let now = self
-                    .night
-                    .verdict(false)
-                    .map(|status| (status.headline, status.findings.into_iter().next()));
+                let now =
+                    self.night.verdict().map(|status| (status.headline, status.findings.into_iter().next()));
                 let detail = || {
                     format!(
                         "{} had {fault:?} at {crashed_at}, and instances {left:?} are down: {now:?}",
@@ -296,6 +294,7 @@ impl Watched {
 
 fn night(generator: Generator, seed: u64, verbose: bool) -> Night {
     let (mut night, script) = generator(seed, verbose);
+    night.start_publishing();
     // The rules about single faults do not expect a second one.
     let clean = std::mem::take(&mut night.is_single_fault);
     if clean && night.rng.once_in(2) {

@@ -1,12 +1,40 @@
-//! Builds the verdict of a simulated night from the leader's status document, as an Apelora server would.
+//! Builds the verdict of a simulated night from the database's rows, with the same code as an Apelora server.
+//!
+//! A real worker publishes on every change and at least every 10 s. To save time, a simulated worker publishes only
+//! when a verdict is requested, and just before anything that may interrupt it. The rows then age as real ones do.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use apelora_api::Status;
-use apelora_fencing::stored_rows::MemberColumns;
-use apelora_status::worker_report::{Host, WorkerReport};
-use apelora_verdict::{CurrentPass, Facts, LeaderView, Server, verdict};
+use apelora_fencing::memory_store::DbTime;
+use apelora_fencing::{Epoch, HolderId};
+use apelora_status::document::StatusDocument;
+use apelora_status::leader_rows::{LeaseState, StatusRow};
+use apelora_status::worker_report::{Host, REPORT_LIFETIME, WorkerReport};
+use apelora_verdict::{Snapshot, StoredCluster, verdict};
 
 use super::site::ms;
-use super::workers::Night;
+use super::workers::{Action, Answer, Night};
+
+/// How long a new leader that has not loaded the instances leaves its predecessor's document in place, in milliseconds.
+const INCOMPLETE_WAIT: u64 = 20_000;
+
+/// What the workers have stored for operators.
+#[derive(Debug, Default)]
+pub(super) struct Published {
+    status: Option<PublishedStatus>,
+    /// The latest report of each worker process, with its time.
+    reports: BTreeMap<HolderId, (DbTime, WorkerReport)>,
+}
+
+#[derive(Debug)]
+struct PublishedStatus {
+    at: DbTime,
+    holder: HolderId,
+    epoch: Epoch,
+    document: StatusDocument,
+}
 
 impl Night {
     /// Hands the sample of worker `w` to the stored outages, if it leads.
@@ -21,90 +49,117 @@ impl Night {
         }
     }
 
+    /// Makes the workers publish from now on. Without this call, they start at the first verdict.
+    pub(super) fn start_publishing(&self) {
+        self.published.get_or_init(Default::default);
+    }
+
+    /// Publishes if `action` may stop a worker, depose it, or cut it off from the database.
+    pub(super) fn publish_before(&self, action: &Action) {
+        if self.published.get().is_none() {
+            return;
+        }
+        let host = |w: usize| {
+            let worker = &self.workers[w];
+            if worker.away_until > self.now {
+                return None;
+            }
+            Some(self.site.index(worker.host.as_ref()?))
+        };
+        let may_interrupt = match action {
+            Action::Script(_) => true,
+            Action::Agents => {
+                (0..self.workers.len()).filter_map(host).any(|n| self.site.servers[n].is_shut(self.now))
+            }
+            // A leader steps down when a pass shows its own host as Offline.
+            Action::Answer(w, _, Answer::Pass(..)) => host(*w).is_some_and(|n| !self.site.is_connected(n)),
+            _ => false,
+        };
+        if may_interrupt {
+            self.publish();
+        }
+    }
+
+    /// Stores the report of each worker that runs, and the leader's status document.
+    pub(super) fn publish(&self) {
+        let Some(published) = self.published.get() else { return };
+        if !self.db_is_up() {
+            return;
+        }
+        let (mut published, at, lease) = (published.borrow_mut(), self.db_now(), &self.store.lease);
+        for (w, worker) in self.workers.iter().enumerate().filter(|(_, it)| it.away_until <= self.now) {
+            published.reports.insert(worker.holder, (at, self.worker_report(w)));
+            if let Some(supervisor) = &worker.supervisor
+                && worker.epoch == lease.epoch
+                && lease.expires_at > at
+                && (worker.recovery.is_loaded() || self.now >= worker.elected_at + INCOMPLETE_WAIT)
+            {
+                let document = StatusDocument {
+                    worker: format!("w{w}"),
+                    ..worker.status.build((self.boot(w), ms(self.now)), supervisor, &worker.recovery)
+                };
+                published.status =
+                    Some(PublishedStatus { at, holder: worker.holder, epoch: worker.epoch, document });
+            }
+        }
+    }
+
+    fn worker_report(&self, w: usize) -> WorkerReport {
+        let worker = &self.workers[w];
+        let with_bmc = (0..self.site.servers.len()).filter(|n| !self.site.without_bmc.contains(n));
+        let is_connected =
+            worker.host.as_ref().is_none_or(|host| self.site.is_connected(self.site.index(host)));
+        WorkerReport {
+            host: Host { name: format!("w{w}"), member: worker.host.clone() },
+            competes: !worker.barred && is_connected,
+            reads_cluster: true,
+            bmcs: with_bmc.map(|n| self.site.servers[n].name.clone()).collect(),
+            database_copies: 1,
+            dry_run: self.is_dry_run || self.store.enabled == Some(false),
+            knows_cut_off: true,
+            agents: self.answering_agents(w),
+            ..WorkerReport::default()
+        }
+    }
+
+    /// Returns the rows that an Apelora server would read now.
+    fn stored_cluster(&self) -> StoredCluster {
+        self.start_publishing();
+        self.publish();
+        let published = self.published.get().expect("publishing has started").borrow();
+        let (now, lease) = (self.db_now(), &self.store.lease);
+        let reports = published.reports.iter().filter(|(_, (at, _))| now.abs_diff(*at) <= REPORT_LIFETIME);
+        StoredCluster {
+            members: self.store.read(now).members,
+            lease: LeaseState {
+                holder: lease.holder,
+                host: String::new(),
+                epoch: lease.epoch,
+                expires_in: lease.expires_at.checked_sub(now).filter(|left| *left > Duration::ZERO),
+                enabled: self.store.enabled,
+            },
+            status: published.status.as_ref().map(|status| StatusRow {
+                age: now.saturating_sub(status.at),
+                holder: status.holder,
+                epoch: status.epoch,
+                document: serde_json::to_string(&status.document).expect("a serialisable document"),
+            }),
+            workers: reports.map(|(holder, (_, report))| (*holder, report.clone())).collect(),
+            outages: self.outages.get_or_init(Default::default).clone(),
+            has_majority: true,
+        }
+    }
+
     /// Returns the verdict that an Apelora server would give; `None` if it cannot read its database.
-    ///
-    /// `is_taking_over` says whether a leader has stopped only a moment ago.
-    pub(super) fn verdict(&self, is_taking_over: bool) -> Option<Status> {
+    pub(super) fn verdict(&self) -> Option<Status> {
         if !self.db_is_up() {
             return None;
         }
-        let outages = self.outages.get_or_init(Default::default);
-        let with_bmc = (0..self.site.servers.len()).filter(|n| !self.site.without_bmc.contains(n));
-        let mapped: Vec<_> = with_bmc.map(|n| self.site.servers[n].name.clone()).collect();
-        let report = |w: usize| {
-            let worker = &self.workers[w];
-            let is_connected =
-                worker.host.as_ref().is_none_or(|host| self.site.is_connected(self.site.index(host)));
-            (worker.away_until <= self.now).then(|| WorkerReport {
-                host: Host { name: format!("w{w}"), member: worker.host.clone() },
-                competes: !worker.barred && is_connected,
-                reads_cluster: true,
-                bmcs: mapped.clone(),
-                database_copies: 1,
-                dry_run: self.is_dry_run || self.store.enabled == Some(false),
-                knows_cut_off: true,
-                agents: self.answering_agents(w),
-                ..WorkerReport::default()
-            })
-        };
-        let workers = [report(0), report(1)];
-        let leader = (0..workers.len()).find_map(|w| {
-            let supervisor = self.workers[w].supervisor.as_ref().filter(|_| {
-                self.workers[w].epoch == self.store.lease.epoch && self.workers[w].recovery.is_loaded()
-            })?;
-            (self.boot(w).since(supervisor.decided_at()?) <= ms(30_000)).then_some((w, supervisor))
-        });
-        let document = leader.map(|(w, supervisor)| {
-            self.workers[w].status.build((self.boot(w), ms(self.now)), supervisor, &self.workers[w].recovery)
-        });
-        let pass = document.as_ref().and_then(|document| document.pass.as_ref());
-        let (members, world) = (document.iter().flat_map(|it| &it.members), pass.map(|pass| &pass.world));
-        let stored = self.store.read(self.db_now());
-        let servers =
-            members.zip(world.iter().flat_map(|world| &world.members)).map(|(status, facts)| Server {
-                name: &status.member,
-                listed: facts.status.clone(),
-                condition: status.condition.clone().expect("the leader describes every member"),
-                status: Some(status),
-                network_lease: status.network_lease.as_ref().map(Into::into),
-                proof: stored.members.get(&status.member).and_then(|row| Some(row.valid_proof()?.kind)),
-                is_locked: stored.members.get(&status.member).is_some_and(MemberColumns::is_locked),
-                double_run: stored.members.get(&status.member).and_then(|row| row.double_run.as_ref()),
-                has_failed: outages.has_failed(&status.member),
-                is_overdue: false,
-                node: Some("node"),
-                former_node: None,
-                is_in_maintenance: false,
-            });
-        let watch = match leader.zip(document.as_ref()).zip(pass) {
-            Some((((w, _), document), pass)) => LeaderView::Current(CurrentPass {
-                refuses_certificate: pass.refuses_certificate,
-                responders: [pass.responder.as_ref(), pass.second.as_ref()],
-                lease_problems: &document.lease_problems,
-                roster_problem: None,
-                layout: &document.layout,
-                product: document.product,
-                worker: workers[w].as_ref(),
-                problem: pass.problem.as_deref().map(|problem| (problem, ms(pass.list_age_ms))),
-                map: &document.map,
-            }),
-            None if is_taking_over && workers.iter().flatten().any(|worker| worker.competes) => {
-                LeaderView::Changing(String::new())
-            }
-            None => LeaderView::Stale(String::new()),
-        };
-        Some(verdict(&Facts {
-            watch,
-            is_after_gap: outages.has_just_resumed(),
-            recent_outage: outages.recent_cluster_outage(),
-            servers: servers.collect(),
-            workers: workers.iter().flatten().collect(),
-            failing_targets: Vec::new(),
-            has_targets: true,
-            doubtful_settings: &[],
-            own_upkeep: None,
-            now: 0,
-            shared: None,
-        }))
+        let snapshot = Snapshot::new(self.stored_cluster());
+        let mut facts = snapshot.facts();
+        // Nodes and notification targets are not simulated.
+        facts.servers.iter_mut().for_each(|server| server.node = Some("node"));
+        facts.has_targets = true;
+        Some(verdict(&facts))
     }
 }

@@ -1,6 +1,6 @@
 //! Simulates two workers, which carry out effects with delays, outages and lost answers.
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
@@ -29,6 +29,7 @@ use super::script::ScriptEvent;
 use super::server::BmcAnswer;
 use super::site::{Site, ms};
 use super::timing::Delays;
+use super::verdict::Published;
 
 /// A scheduled event of the simulation.
 #[derive(Debug)]
@@ -116,6 +117,8 @@ pub(crate) struct Night {
     pub(super) tables: RecoveryTables,
     /// The stored outages. To save time, they are followed only from the first verdict on.
     pub(super) outages: OnceCell<OutageTracker>,
+    /// The status document and the worker reports; empty until [`Self::start_publishing`].
+    pub(super) published: OnceCell<RefCell<Published>>,
     pub(super) rules: InstanceRules,
     /// `None` unless it was ever switched on.
     pub(super) network_lease: Option<Box<NetworkLease>>,
@@ -181,6 +184,7 @@ impl Night {
             guests: Guests::new(&site, workload, &mut rng),
             tables: RecoveryTables::default(),
             outages: OnceCell::new(),
+            published: OnceCell::new(),
             rules: InstanceRules::default(),
             network_lease: None,
             lease_rules: LeaseRules::default(),

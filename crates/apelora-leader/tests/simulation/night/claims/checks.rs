@@ -146,7 +146,7 @@ fn of_finding(code: FindingCode) -> Check {
         C::WorkOverdue => Impossible("a lock is a flag without a planned end"),
         C::LockOverdue | C::HoldsOverdue => Impossible("every site has a cluster"),
         C::CannotTell => {
-            Impossible("no verdict is made without the database, and the report is never encoded")
+            Impossible("no verdict is made without the database, and the report is always readable")
         }
         C::OtherVersion => Impossible("the report and the verdict come from the same program"),
         C::UnmanagedNic => Impossible("the instances have no NICs"),

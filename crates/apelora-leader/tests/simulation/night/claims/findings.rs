@@ -20,8 +20,6 @@ use crate::night::{END, chosen_seeds, honest, network_lease, play_until, tell};
 const TICK: u64 = 1_000;
 /// How long a finding may precede its fact, because the leader has only just ordered that.
 const TIME_TO_ACT: u64 = 10_000;
-/// For how long the server expects a successor after a leader's latest pass.
-const TAKEOVER_TIME: u64 = 60_000;
 
 /// A finding's code, and the index of a server or an instance. The site has the index 0.
 type Assertion = (&'static str, usize);
@@ -35,8 +33,6 @@ pub(super) struct CheckedNight {
     true_at: BTreeMap<Assertion, u64>,
     /// The assertions that were made and have not come true yet, each with its time and sentence.
     unconfirmed: BTreeMap<Assertion, (u64, String)>,
-    /// When a verdict last rested on a leader's pass.
-    published_at: u64,
 }
 
 impl CheckedNight {
@@ -47,7 +43,6 @@ impl CheckedNight {
             history: History::default(),
             true_at: BTreeMap::new(),
             unconfirmed: BTreeMap::new(),
-            published_at: 0,
         }
     }
 
@@ -59,17 +54,7 @@ impl CheckedNight {
             self.night.advance_to(next);
             self.observe();
         }
-        // A suspended leader publishes nothing.
-        if self.night.workers.iter().any(|it| it.supervisor.is_some() && it.away_until > self.night.now)
-            && self.night.leader().is_none()
-            && self.night.now <= self.published_at + TAKEOVER_TIME
-        {
-            return None;
-        }
-        let status = self.night.verdict(self.night.now <= self.published_at + TAKEOVER_TIME)?;
-        if !status.servers.is_empty() {
-            self.published_at = self.night.now;
-        }
+        let status = self.night.verdict()?;
         status.findings.iter().for_each(|finding| self.check(finding));
         Some(status)
     }

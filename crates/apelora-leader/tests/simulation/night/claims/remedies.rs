@@ -114,7 +114,7 @@ impl Scene {
 
     fn within<T>(&mut self, seconds: u64, what: &str, find: impl Fn(Status) -> Option<T>) -> T {
         let found = (0..seconds).find_map(|_| self.checked.advance(1).and_then(&find));
-        let verdict = || self.checked.night.verdict(false).map(|status| status.findings);
+        let verdict = || self.checked.night.verdict().map(|status| status.findings);
         found.unwrap_or_else(|| panic!("{} does not {what}: {:?}", self.code, verdict()))
     }
 
@@ -231,7 +231,8 @@ scenes! {
     left_stopped: |it| it.instance(|own| own.autostart = Some(false)).raises().instance(|own| own.autostart = None);
 
     no_leader: |it| it.start().fault(Fault::NoWorker(100_000)).raises();
-    leader_changes: |it| it.start().fault(Fault::Kill).raises();
+    // The last pass stays current for 30 s, so only a slower takeover shows.
+    leader_changes: |it| it.start().fault(Fault::NoWorker(35_000)).raises();
     cluster_unreadable: |it| it.start().fault(Fault::MuteCluster(FOR_GOOD)).raises().fault(Fault::MuteCluster(0));
     recent_outage: |it| it.start().fault(Fault::MuteCluster(60_000)).raises().wait(800);
     only_worker: |it| it.worker_on(0, VICTIM).worker_on(1, VICTIM).raises().worker_on(1, 0);

@@ -46,7 +46,7 @@ impl Watched {
     fn wait(&mut self, seconds: u64) -> (Level, bool) {
         self.play_until(self.night.now + seconds * 1_000, true);
         assert_eq!(self.night.invariants.violations, [""; 0]);
-        let status = self.night.verdict(false).unwrap();
+        let status = self.night.verdict().unwrap();
         (status.level(), status.needs_person)
     }
 }
@@ -334,4 +334,14 @@ fn an_instance_that_waits_elsewhere_for_a_boot_keeps_the_verdict_red() {
     for seed in [6_175, 13_027, 13_772, 21_702, 22_533, 23_688, 24_696] {
         assert_eq!(night(prepare, seed, false).invariants.violations, [""; 0], "seed {seed}");
     }
+}
+
+#[test]
+fn last_status_document_outlives_its_leader_and_then_expires() {
+    let mut site = Watched::healthy(0);
+    site.fault(Fault::NoWorker(100_000), 0);
+    assert_eq!(site.wait(20), (Level::Protected, false), "the last pass is still current");
+    assert_eq!(site.wait(13), (Level::Down, false), "the workers' reports still promise a successor");
+    assert_eq!(site.wait(5), (Level::Down, true));
+    assert_eq!(site.night.verdict().unwrap().servers.len(), 5, "the last known state is shown");
 }

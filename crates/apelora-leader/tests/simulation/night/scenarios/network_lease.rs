@@ -73,7 +73,7 @@ impl Stage {
 
     /// The verdict's words, and whether it needs a person.
     pub(super) fn verdict(&self) -> (String, bool) {
-        self.night.verdict(false).map_or_else(Default::default, |status| {
+        self.night.verdict().map_or_else(Default::default, |status| {
             let findings = status.findings.iter().map(|finding| finding.sentence.as_str());
             let words: Vec<_> = [status.headline.as_str()].into_iter().chain(findings).collect();
             (words.join(" "), status.needs_person)

@@ -91,6 +91,7 @@ impl Stage {
             night.enable_network_lease(seed);
             night.network_lease.as_mut().expect("it is on").has_second_network = setup.second_network;
         }
+        night.start_publishing();
         Ok(Self { night, supplies, workers: setup.workers, frozen: [false; 2] })
     }
 
@@ -104,6 +105,7 @@ impl Stage {
 
     pub(super) fn apply(&mut self, step: &Step) -> Result<(), String> {
         let now = self.night.now;
+        self.night.publish();
         match step {
             Step::Servers(names, event) => {
                 names.iter().try_for_each(|name| self.change_server(self.server(name), event))?;

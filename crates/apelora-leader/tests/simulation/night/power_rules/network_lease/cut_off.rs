@@ -34,7 +34,7 @@ fn a_server_without_a_bmc_is_protected_and_recovered_within_65_s() {
     let times = times_to_restart(no_bmc, true, DARK);
     assert!(times.iter().all(|time| *time <= 65_000), "{times:?}");
     play_armed(no_bmc, |it| {
-        let status = it.0.verdict(false).unwrap();
+        let status = it.0.verdict().unwrap();
         assert_eq!((status.level(), status.protected), (Level::Protected, 5), "{status:#?}");
         it.fault(DARK);
         it.step_until(RESTARTED_IN, |it| {
@@ -90,7 +90,7 @@ fn a_silent_agent_calls_a_person_only_once_a_failed_server_would_be_offline() {
     play_armed(no_bmc, |it| {
         it.lease_fault(LeaseFault::HiddenFromLeader(END));
         it.within(5, |it| it.is_unarmed(Unarmed::AgentJustSilent));
-        it.during(25, |it| !it.0.verdict(false).unwrap().needs_person);
+        it.during(25, |it| !it.0.verdict().unwrap().needs_person);
         it.within(10, |it| it.is_unarmed(Unarmed::AgentSilent));
     });
 }
@@ -108,7 +108,7 @@ fn all_links_down_for_two_minutes_reset_and_move_nothing() {
                 it.within(26, Incident::is_as_before);
                 it.during(250, |it| it.is_as_before() && it.bars() == 0);
                 assert!(it.0.site.servers.iter().all(|server| server.power_off_requests == 0));
-                assert_eq!(it.0.verdict(false).unwrap().level(), Level::Protected);
+                assert_eq!(it.0.verdict().unwrap().level(), Level::Protected);
             },
         );
     }
@@ -250,7 +250,7 @@ fn a_barred_server_that_was_opened_by_hand_calls_a_person() {
         it.within(40, |it| {
             it.is_unarmed(Unarmed::OutlivedBar) && it.condition().state == MemberState::Healthy
         });
-        let findings = it.0.verdict(false).unwrap().findings;
+        let findings = it.0.verdict().unwrap().findings;
         assert!(findings.iter().any(|it| it.code == "outlived_bar" && it.needs_person), "{findings:#?}");
         assert!(findings.iter().all(|it| !it.sentence.contains("sends nothing")), "{findings:#?}");
     });

@@ -20,7 +20,7 @@ impl Incident {
     }
 
     fn sentence_of(&self, code: &str) -> Option<String> {
-        let findings = self.0.verdict(true).unwrap().findings;
+        let findings = self.0.verdict().unwrap().findings;
         findings.into_iter().find(|finding| finding.code == code).map(|finding| finding.sentence)
     }
 }
