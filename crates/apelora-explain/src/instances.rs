@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
 use apelora_fencing::recovery::{InstanceId, Problem, RecoveryRow, RestartDetail, RestartStep};
-use apelora_fencing::restart_plan::{Request, RestartPlan, StayReason};
+use apelora_fencing::restart_plan::{Instance, Request, RestartPlan, StayReason};
 use apelora_fencing::stored_rows::MemberRow;
 use apelora_fencing::wait::Wait;
 use apelora_leader::Supervisor;
@@ -114,7 +114,7 @@ fn planned_statuses<'a>(
             Some(RestartPlan::Stay(StayReason::UnknownSettings))
         };
         let mut status = plan_status(entry, plan);
-        let should_run = entry.settings.is_none_or(|settings| settings.should_run());
+        let should_run = entry.settings.is_none_or(Instance::should_run);
         status.needs_person = is_proven_off && should_run && status.plan == PlanKind::Stay;
         let problem = entry.sighting.and_then(|sighting| sighting.problem.as_ref());
         if let Some(stall) = stall {
@@ -153,7 +153,7 @@ fn planned_statuses<'a>(
             is_proven_off || problem.is_some_and(|(_, since)| Wait::Settings.is_over(now.since(*since)));
         let needs_person = is_unplanned
             && is_dead
-            && (entry.settings.is_some_and(|settings| settings.should_run()) || entry.has_failed_to_start);
+            && (entry.settings.is_some_and(Instance::should_run) || entry.has_failed_to_start);
         (
             id,
             InstanceStatus {
@@ -176,7 +176,7 @@ fn needs_person(recovery: RecoveryView<'_>, restart: RestartView<'_>) -> bool {
             recovery.proof(&key.member).is_some_and(|proof| proof.incarnation == key.incarnation)
                 && !recovery.is_deleted(&key.instance)
                 && sighting.is_none_or(|seen| seen.member == key.member)
-                && entry.and_then(|entry| entry.settings).is_none_or(|settings| settings.should_run())
+                && entry.and_then(|entry| entry.settings).is_none_or(Instance::should_run)
         }
         RestartStep::GaveUp | RestartStep::ProofLost => {
             row.is_unresolved()
@@ -272,7 +272,7 @@ fn plan_status(entry: InstanceView<'_>, plan: Option<RestartPlan>) -> InstanceSt
         }
         Some(RestartPlan::Stay(reason)) => (PlanKind::Stay, None, reason.sentence().to_owned()),
         None => {
-            let should_run = entry.settings.is_some_and(|settings| settings.should_run());
+            let should_run = entry.settings.is_some_and(Instance::should_run);
             let kind = if should_run { PlanKind::Restart } else { PlanKind::Move };
             (kind, None, "It has no plan yet, because the members' capacity has not been read.".to_owned())
         }

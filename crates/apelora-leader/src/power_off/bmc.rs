@@ -18,7 +18,7 @@ impl PowerOff {
         match &result {
             Ok(()) => self.add_evidence(cx.now, EvidenceKind::Opened, Reported(String::new())),
             Err(error) => {
-                self.add_evidence(cx.now, EvidenceKind::Error(error.reason), Reported(error.detail.clone()))
+                self.add_evidence(cx.now, EvidenceKind::Error(error.reason), Reported(error.detail.clone()));
             }
         }
         match (&mut self.phase, result) {
