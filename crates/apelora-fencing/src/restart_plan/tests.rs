@@ -323,6 +323,13 @@ fn groups_of_the_same_name_in_two_projects_are_unrelated() {
 }
 
 #[test]
+fn a_group_with_an_unknown_rule_allows_no_member() {
+    let allows =
+        |rule| GroupCounts::default().allows(&PlacementGroup::new("default", "g", rule), &"s2".into());
+    assert!(allows(GroupRule::SpreadStrict) && !allows(GroupRule::Unknown));
+}
+
+#[test]
 fn a_policy_or_rigor_that_is_not_known_makes_the_rule_unknown() {
     assert_eq!(GroupRule::from_settings("compact", "permissive"), GroupRule::CompactPermissive);
     for (policy, rigor) in [("spread", ""), ("scatter", "strict"), ("", "")] {
