@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 const CORE: [&str; 3] = ["fencing", "leader", "lease"];
 
-fn root() -> PathBuf {
+pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
@@ -13,7 +13,7 @@ fn read(path: &str) -> String {
     fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-fn rust_files(directory: &Path) -> Vec<PathBuf> {
+pub(crate) fn rust_files(directory: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
@@ -117,8 +117,9 @@ fn safety_argument_names_existing_tests_and_mutants() {
     for row in invariants {
         let (test, mutant) = (row[2].trim_matches('`'), row[3].trim_matches('`'));
         assert!(
-            sources.contains(&format!("#[test]\nfn {test}("))
-                || sources.contains(&format!("#[test]\n    fn {test}(")),
+            sources.split("#[test]").skip(1).any(|after| after
+                .split_once("fn ")
+                .is_some_and(|(_, name)| name.starts_with(&format!("{test}(")))),
             "no test {test}"
         );
         // The script adds these prefixes to the names in its tables.
