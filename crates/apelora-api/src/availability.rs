@@ -70,7 +70,7 @@ pub struct Downtime {
     pub days: u16,
     /// How often it was down.
     pub outages: u32,
-    /// The seconds outside planned work.
+    /// The seconds outside planned maintenance.
     pub unplanned_secs: u64,
     /// The seconds while its server was locked or evacuated.
     pub planned_secs: u64,

@@ -78,47 +78,47 @@ macro_rules! findings {
 
 findings! {
     MayRunTwice, Down, Never, TWO_COPIES, "A server may still run instances that were moved away.",
-        "Switch that server off now, or reboot it. If you are sure that no copy runs there: `apelora member dismiss MEMBER`.";
+        "Power off that server now, or reboot it. If you are sure that no copy runs there: `apelora member dismiss MEMBER`.";
     Silent, Down, Never, FIRST_LOOK, "A server does not answer.", LOOK;
-    NotProvenOff, Down, Never, NO_PROOF, "A server has been silent for too long without a proof.",
-        "`apelora fence explain MEMBER` says what stands in the way.";
-    BeingSwitchedOff, Down, Never, FIRST_LOOK, "A server's power-off or bar is under way.", LOOK;
-    RestartingElsewhere, Down, Never, RESTARTS_WAIT, "A server's recovery is under way.", LOOK;
+    NotProvenOff, Down, Never, NO_PROOF, "A server has been offline for too long, and is not fenced.",
+        "`apelora fence explain MEMBER` shows what blocks fencing.";
+    BeingSwitchedOff, Down, Never, FIRST_LOOK, "A server is being fenced.", LOOK;
+    RestartingElsewhere, Down, Never, RESTARTS_WAIT, "A server's failover is in progress.", LOOK;
     Unknown, Down, Never, FIRST_LOOK, "A server does not run, and its state is not known.", LOOK;
-    ProvenOff, Down | AtRisk, Never, BRING_BACK, "A server is off or cut off; `down` if instances are.",
-        "Repair it and switch it on: Apelora never does.";
+    ProvenOff, Down | AtRisk, Never, BRING_BACK, "A server is fenced; `down` if instances are.",
+        "Repair it and power it on. Apelora never powers a server on.";
     Booting, Down | AtRisk, Never, FIRST_LOOK, "A server may be booting; `down` if instances are.", LOOK;
     Flapping, AtRisk | Down, Never, FLAPPING,
         "A server has failed three times in 15 minutes under this leader; `down` while it is away.",
-        "Look at its network and its power.";
+        "Check its network and its power.";
     PlannedWork, AtRisk | Down, Never, None,
         "A server is evacuated, or locked for work or a repair; `down` if an evacuated one has instances down.", "";
     LockedAndSilent, Down, Never, LOCK,
         "Instances wait for a server that was locked after it had failed, or for ten minutes for any locked server.",
         "Ask who works there. If nobody does, and it is not booting: `apelora member work stop MEMBER --switch-off`. \
-         Another person's lock also needs `--note TEXT`.";
+         Another user's lock also needs `--note TEXT`.";
     EvacuatedAndSilent, AtRisk, Never, FIRST_LOOK, "An evacuated server without a lock does not answer.",
-        "Look at it unless that is planned.";
+        "Check it unless that is planned.";
     WorkOverdue, AtRisk, Never, LOCK, "A server's power lock is past its planned end.",
         "Ask who works there. `apelora member work stop MEMBER` ends the lock, and `apelora member work start MEMBER \
          --reason TEXT --until TIME` extends it, if its holder runs them. Others end it with `--note TEXT`.";
     LockOverdue, AtRisk, Never, OLD_HOLDS, "In a site without a cluster, a power lock is past its planned end.",
         "Ask whether the work has ended.";
     InstancesStarting, AtRisk, Never, None, "Instances on a running server are in `Error`, or have not started yet.", "";
-    InstancesDown, Down, Never, INSTANCE, "Instances on a running server need a person.",
+    InstancesDown, Down, Never, INSTANCE, "Instances on an online server require manual action.",
         "If a start fails, `incus info --show-log INSTANCE` gives the cause.";
     InstancesRestarting, Down, Never, None, "Restarts go on although the server is back.", "";
     NoLeader, Down, AtStart, NO_LEADER, "No worker leads.", "See `systemctl status apelora-worker`.";
-    ClusterUnreadable, Down, Within(60), NO_ANSWER, "The cluster does not answer.",
-        "Look at the servers' power and network, and run `incus cluster list` on one of them.";
+    ClusterUnreadable, Down, Within(60), NO_ANSWER, "The cluster is unreachable.",
+        "Check the servers' power and network, and run `incus cluster list` on one of them.";
     LeaderChanges, AtRisk | Down, AtStart, None, "Another worker is taking over.", "";
-    CannotTell, Unknown, Never, CANNOT_TELL, "The database has no majority, or the leader's report is unreadable.",
-        "Ask a server on another host, or connect this one to the others again.";
+    CannotTell, Unknown, Never, CANNOT_TELL, "The database has no quorum, or the leader's report is unreadable.",
+        "Check the status on another host, or reconnect this one to the others.";
     OtherVersion, Unknown, Never, CANNOT_TELL, "The leader is too old or too new for this Apelora server.",
         "Run the same version of server and worker.";
     NotCheckedYet, AtRisk, AtStart, None, "A BMC has passed no check yet.", "";
     CheckOverdue, AtRisk, Never, AT_RISK, "A BMC has passed no check for 30 minutes.",
-        "Look at the worker's log, and try the BMC on its host.";
+        "Check the worker's log, and try the BMC on its host.";
     UuidNotReadYet, AtRisk, AtStart, None, "A server's hardware UUID has not arrived.", "";
     NotListedYet, AtRisk, AtStart, None, "The list of instances or free memory is 75 s old.", "";
     InventoryStale, AtRisk, Never, AT_RISK, "The list of instances or free memory stays unreadable.",
@@ -128,7 +128,7 @@ findings! {
     NoRestartTarget, AtRisk, Never, PLACEMENT, "No other server may take an instance, as under a placement group.",
         "If an instance need not move, set its cluster.evacuate to stop.";
     UnmanagedNic, AtRisk, Never, Some(("Guide: unmanaged NICs", "recovery#unmanaged-nics")),
-        "Only a NIC that Incus does not manage keeps an instance from restarting elsewhere.",
+        "Only a NIC that Incus does not manage keeps an instance from failing over.",
         "Set its cluster.evacuate to migrate if every server has the NIC's parent, or else to stop.";
     IncusQuorum, AtRisk, Within(60), QUORUM, "Incus would lose the quorum of its voters with a server.",
         "Make at least three members eligible as voters: remove the role database-client, or on LXD add the role \
@@ -142,7 +142,7 @@ findings! {
         "Move it out of the cluster or let it fail over, and put its new address into \
          storage.linstor.controller_connection.";
     OtherFailure, AtRisk, Never, None, "Another failure is under way.", "";
-    MayBeSwapped, AtRisk, Never, AT_RISK, "A BMC could be that of a silent server.",
+    MayBeSwapped, AtRisk, Never, AT_RISK, "A BMC could be that of an unreachable server.",
         "Bring the other server back, or remove it from the BMC map if it has left the cluster.";
     OnlyWorker, AtRisk, AtJoin, MORE_HOSTS, "A server's failure would end the last worker.",
         "Run a second worker on another host, with a database that both reach, or move Apelora to a host outside the \
@@ -153,13 +153,13 @@ findings! {
          runs elsewhere, or another tool fails it over, set APELORA_DATABASE_RUNS_ON=none.";
     DatabaseJoining, AtRisk, AtJoin, QUORUM, "A Galera node is still joining, so the database cannot spare another.", "";
     SuccessorLacksCluster, AtRisk, Within(60), AT_RISK, "A worker that could lead next cannot use the cluster.",
-        "Look at that worker's log, its APELORA_INCUS_URL and its certificates.";
+        "Check that worker's log, its APELORA_INCUS_URL and its certificates.";
     SuccessorLacksBmc, AtRisk, AtStart, JOIN_FILE, "A worker that could lead next cannot use a BMC.", ALIGN;
     SuccessorLacksAgents, AtRisk, Within(60), NETWORK_LEASE, "Too few lease agents answer a worker that could lead next.",
         "See that the worker can read the roster, and reaches the agents' UDP port.";
     BmcMapsDiffer, AtRisk, Never, JOIN_FILE,
         "Workers that joined by a file have different maps, or one lacks a password.", ALIGN;
-    ValveClosed, Down, OnRenewal, VALVE, "A server has no network lease, so it sends nothing.", RECONNECT;
+    ValveClosed, Down, OnRenewal, VALVE, "A server is isolated, because it has lost its network lease.", RECONNECT;
     IncusWaits, Down, OnRenewal, VALVE, "A server's Incus waits for the network lease.", RECONNECT;
     Barred, AtRisk | Down, Never, NETWORK_LEASE,
         "A server is barred; `down` while it is listed as Online, or instances wait for its lock. The sentence says when it reboots.",
@@ -171,7 +171,7 @@ findings! {
     BypassesValve, AtRisk, Never, NETWORK_LEASE, "Only a power-off would restart an instance, and no BMC works.",
         "Give the server a BMC that works.";
     BmcUnusable, AtRisk, Never, CHECK_BMC, "Only its network lease protects a server, because its BMC would fail.",
-        "Mend what `apelora bmc check` names.";
+        "Fix what `apelora bmc check` names.";
     // The leader has waited as long before it calls an agent silent.
     LeaseAgentSilent, AtRisk, Within(30), NETWORK_LEASE, "A lease agent does not answer the worker.",
         "See `systemctl status apelora-lease` there, and open the agents' UDP port.";
@@ -179,7 +179,7 @@ findings! {
         "Open the agents' UDP port between all members.";
     RosterChanging, AtRisk, Within(300), NETWORK_LEASE, "A change of the roster has not ended.",
         "If that was interrupted, run `apelora network-lease enable` or `apelora network-lease disable` again.";
-    RosterUnusable, AtRisk, Within(60), NETWORK_LEASE, "The leader cannot read the roster.", "Mend the file on its host.";
+    RosterUnusable, AtRisk, Within(60), NETWORK_LEASE, "The leader cannot read the roster.", "Fix the file on its host.";
     RosterOutdated, AtRisk, Within(300), NETWORK_LEASE, "A server has joined, left or changed its address, or its state is lost or rolled back.",
         "Run `apelora network-lease enable` again.";
     NotJoined, AtRisk, Within(60), ADD_SERVER, "A server has not joined Apelora.", "Run `apelora host add MEMBER`.";
@@ -188,19 +188,19 @@ findings! {
     HostEdited, AtRisk, Within(60), HOSTS, "Shared files were edited on a host.",
         "There, `apelora config apply` shares the edits, and `apelora config revert` undoes them.";
     AgentSilent, AtRisk, Within(60), HOSTS, "A host's agent does not report.",
-        "Look at its service there, and at its TCP port.";
-    ConfigurationUnavailable, AtRisk, Within(60), HOSTS, "No living host has the newest shared configuration.",
+        "Check its service there, and its TCP port.";
+    ConfigurationUnavailable, AtRisk, Within(60), HOSTS, "No online host has the newest shared configuration.",
         "Bring back a host that has it, or repeat the changes that the audit trail lists.";
-    NoShutdownLock, AtRisk | Protected, Never, ADD_SERVER, "A clean reboot would be switched off.",
+    NoShutdownLock, AtRisk | Protected, Never, ADD_SERVER, "A clean reboot would be powered off.",
         "Let the server join with `apelora host add MEMBER`, and keep apelora-shutdown.service active.";
-    TargetFailing, AtRisk, Never, DELIVERY, "Messages do not arrive.", "`apelora notify list` says why.";
+    TargetFailing, AtRisk, Never, DELIVERY, "Notifications are not being delivered.", "`apelora notify list` says why.";
     BackupFailing, AtRisk, Never, BACKUPS, "The daily backup fails on a host.", "Run it there to see the cause.";
     UnreplicatedBackup, AtRisk, Never, UNREPLICATED, "A returning host saved a backup that may hold lost commits.",
         "Check whether holds or power locks made just before the outage are missing, then move or delete the file.";
     CertificateEnds, AtRisk | Protected, Never, EXPIRY, "A certificate ends within a month.", "Renew it.";
     LastBackup, Protected, Never, None, "The age of the last good backup.", "";
     DoubtfulSetting, Protected, Never, None, "A number in the server's settings file has two readings.", "";
-    NoMessageTarget, Protected, Never, None, "Messages have no target.", "";
+    NoMessageTarget, Protected, Never, None, "No notification target is configured.", "";
     Immovable, Protected, Never, WHAT_RESTARTS, "Instances cannot move.", "";
     LeftStopped, Protected, Never, None, "Instances stay stopped after a failure.", "";
     RecentOutage, Protected, Never, None, "A cluster outage ended within the last 15 minutes.", "";
@@ -232,19 +232,18 @@ type Link = Option<(&'static str, &'static str)>;
 
 const TWO_COPIES: Link = Some(("Runbook: two copies", "runbooks/night#danger-an-instance-may-run-twice"));
 const FIRST_LOOK: Link = Some(("Runbook: first look", "runbooks/night#first-look"));
-const NO_PROOF: Link =
-    Some(("Runbook: not proven off", "runbooks/night#a-member-is-silent-and-not-proven-off"));
+const NO_PROOF: Link = Some(("Runbook: not fenced", "runbooks/night#a-member-is-silent-and-not-proven-off"));
 const BRING_BACK: Link = Some(("Runbook: bring it back", "runbooks/night#bring-a-failed-server-back"));
 const FLAPPING: Link = Some(("Runbook: it keeps failing", "runbooks/night#a-member-keeps-failing"));
 const INSTANCE: Link =
     Some(("Runbook: instance down", "runbooks/night#an-instance-is-down-on-a-running-server"));
 const NO_LEADER: Link = Some(("Runbook: no worker leads", "runbooks/night#no-worker-leads"));
 const NO_ANSWER: Link = Some(("Runbook: no answer", "runbooks/night#the-cluster-does-not-answer"));
-const VALVE: Link = Some(("Runbook: a closed valve", "runbooks/night#a-valve-is-closed"));
+const VALVE: Link = Some(("Runbook: isolated server", "runbooks/night#a-valve-is-closed"));
 const WRONG_BMC: Link = Some(("Runbook: the wrong BMC", "runbooks/night#a-bmc-belongs-to-another-server"));
 const LOCK: Link = Some(("Runbook: somebody else's lock", "runbooks/planned-work#somebody-elses-lock"));
 const AT_RISK: Link = Some(("Runbook: not protected", "runbooks/night#a-running-server-is-not-protected"));
-const CANNOT_TELL: Link = Some(("Runbook: no verdict", "runbooks/night#the-verdict-cannot-tell"));
+const CANNOT_TELL: Link = Some(("Runbook: status unknown", "runbooks/night#the-verdict-cannot-tell"));
 const ADD_BMC: Link = Some(("Guide: connect a BMC", "bmcs#add-a-bmc"));
 const CHECK_BMC: Link = Some(("Guide: check the BMCs", "bmcs#check-the-bmcs"));
 const NODE: Link = Some(("Guide: connect a server to its node", "bmcs#the-bmc-map"));
@@ -256,7 +255,7 @@ const REPLACE: Link = Some(("Guide: replace a server", "hosts#replace-remove-gro
 const BACKUPS: Link = Some(("Guide: backups", "install#backups"));
 const UNREPLICATED: Link = Some(("Runbook: lost commits", "runbooks/night#a-backup-may-hold-lost-commits"));
 const EXPIRY: Link = Some(("Guide: certificates", "security#what-expires"));
-const DELIVERY: Link = Some(("Guide: messages", "messages#delivery"));
+const DELIVERY: Link = Some(("Guide: notifications", "messages#delivery"));
 const OLD_HOLDS: Link = Some(("Guide: forgotten holds", "holds#find-forgotten-holds"));
 const NETWORK_LEASE: Link = Some(("Guide: the network lease", "network-lease#what-the-verdict-reports"));
 const STORAGE_LEASES: Link = Some(("Storage leases", "storage-leases"));

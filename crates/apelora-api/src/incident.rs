@@ -125,7 +125,7 @@ pub struct IncidentStep {
     pub sentence: String,
     /// The person who acted. Null if nobody did.
     pub actor: Option<String>,
-    /// The target that accepted a message. Null for other steps.
+    /// The target that accepted a notification. Null for other steps.
     pub target: Option<String>,
 }
 

@@ -20,10 +20,12 @@ mod member;
 mod member_detail;
 mod network_lease;
 mod notify;
+mod server_state;
 mod service;
 mod settings;
 mod state_history;
 mod status;
+mod summary;
 mod switch;
 mod work;
 
@@ -42,10 +44,12 @@ pub use member::*;
 pub use member_detail::*;
 pub use network_lease::*;
 pub use notify::*;
+pub use server_state::*;
 pub use service::*;
 pub use settings::*;
 pub use state_history::*;
 pub use status::*;
+pub use summary::*;
 pub use switch::*;
 pub use work::*;
 

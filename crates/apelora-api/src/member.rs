@@ -14,7 +14,7 @@ use apelora_status::text::ReasonText as _;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{NetworkLease, OpenEnum};
+use crate::{NetworkLease, OpenEnum, ServerState};
 
 /// All members of the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -51,13 +51,13 @@ pub struct Member {
     pub online: bool,
     /// Seconds since the member last came back Online.
     pub last_online_secs: Option<f64>,
-    /// Whether the member is proven off, so that its instances may start on other members.
+    /// Whether the member is fenced, so that its instances may start on other members.
     pub fenced: bool,
     /// The latest proof that the member was off.
     pub proof: Option<Proof>,
     /// The power-off or the bar of this member that is in progress.
     pub in_progress: Option<OpenFenceRecord>,
-    /// The protocol that switches the member off: `redfish`, `ipmi`, `maas` or `lima`.
+    /// The protocol that powers the member off: `redfish`, `ipmi`, `maas` or `lima`.
     ///
     /// Null if the BMC map has no entry for the member.
     #[schema(value_type = Option<String>)]
@@ -69,9 +69,9 @@ pub struct Member {
     /// Whether the member's BMC is distrusted. Apelora does not use a distrusted BMC until an operator trusts
     /// it again.
     pub distrusted: bool,
-    /// Whether a power lock prevents Apelora from switching the member off. A shutdown lock counts too.
+    /// Whether a power lock prevents Apelora from powering off the member. A shutdown lock counts too.
     pub held: bool,
-    /// The maintenance entries that prevent Apelora from switching the member off.
+    /// The maintenance entries that prevent Apelora from powering off the member.
     #[serde(default)]
     pub power_locks: Vec<PowerLock>,
     /// Seconds since the member took its shutdown lock. Absent if it has none.
@@ -79,9 +79,9 @@ pub struct Member {
     pub shutdown_lock_secs: Option<f64>,
     /// The UUID of the member's node. Null if the member has no node.
     pub node_uuid: Option<String>,
-    /// How many instances would be restarted elsewhere, only moved, or left in place if the member failed.
+    /// How many instances would be restarted on other servers, only moved, or left in place if the member failed.
     pub instances: InstanceCounts,
-    /// The proofs that protect it, as in the verdict: `power-off`, `cut-off` or `lease-dead`. Absent if it is not
+    /// The proofs that protect it, as in the status: `power-off`, `cut-off` or `lease-dead`. Absent if it is not
     /// protected.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
@@ -92,6 +92,11 @@ pub struct Member {
 }
 
 impl Member {
+    /// The state as it is shown.
+    pub fn shown_state(&self) -> ServerState {
+        ServerState::of(self.condition.state, self.status.as_ref(), self.held, self.network_lease.as_ref())
+    }
+
     /// Whether its proof is `cut-off`: it sends nothing, but may still have power.
     pub fn is_cut_off(&self) -> bool {
         let kind = self.proof.as_ref().filter(|proof| proof.stands).and_then(|proof| proof.kind.known());
@@ -137,13 +142,13 @@ impl Member {
 /// A human-readable summary of a member's state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Condition {
-    /// `healthy`, `unprotected`, `silent`, `booting`, `locked`, `being_switched_off`, `not_proven_off`,
-    /// `proven_off`, `restarting_elsewhere`, `evacuated`, `not_a_member` or `unknown`.
+    /// `healthy`, `unprotected`, `silent`, `booting`, `locked`, `being_switched_off`, `not_proven_off`, `proven_off`,
+    /// `restarting_elsewhere`, `evacuated`, `not_a_member` or `unknown`.
     #[schema(value_type = String)]
     pub state: MemberState,
     /// Whether the condition lasts until an operator does something.
     pub needs_person: bool,
-    /// Whether Apelora will switch the member off, or cut it off, automatically.
+    /// Whether Apelora will power the member off, or bar it, automatically.
     pub will_be_switched_off: bool,
     /// Whether the member is unreachable and within its boot time, even if it is locked or evacuated. Absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -152,7 +157,8 @@ pub struct Condition {
     pub reason: Option<String>,
     /// The condition in one sentence.
     pub sentence: String,
-    /// The sentence without the state's name, the command that confirms that the member is off, and a person's power lock.
+    /// The sentence without the state's name, the command that confirms that the member is off, and a user's power
+    /// lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub brief: Option<String>,
 }
@@ -196,7 +202,7 @@ pub struct Proof {
     /// Whether the proof is still valid. A valid proof is for the member's current incarnation, and the
     /// member has not been seen Online since.
     pub stands: bool,
-    /// Whether recovery of the member's instances has already begun on the basis of this proof.
+    /// Whether failover of the member's instances has already begun on the basis of this proof.
     pub recovery_started: bool,
 }
 
@@ -247,7 +253,7 @@ pub struct InstanceCounts {
     pub stay: usize,
 }
 
-/// A maintenance entry that prevents Apelora from switching a member off.
+/// A maintenance entry that prevents Apelora from powering off a member.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct PowerLock {
     /// The UUID of the `power_lock` maintenance entry.
@@ -313,7 +319,7 @@ pub struct Leader {
     pub lease_expires_in_secs: Option<f64>,
     /// The name of the worker that wrote the latest report.
     pub worker: Option<String>,
-    /// Whether `worker` is in a dry run, and therefore switches nothing off and restarts nothing.
+    /// Whether `worker` is in a dry run, and therefore powers nothing off and restarts nothing.
     pub dry_run: Option<bool>,
     /// The age of the leader's latest status report, in seconds.
     pub status_age_secs: Option<f64>,
@@ -345,8 +351,8 @@ impl Leader {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[schema(as = BmcMap)]
 pub struct BmcMapStatus {
-    /// `none`: there is no map, and no member is ever switched off. `valid`: the map is in use. `invalid`: no
-    /// member is switched off until the map is corrected.
+    /// `none`: there is no map, and no member is ever powered off. `valid`: the map is in use. `invalid`: no member is
+    /// powered off until the map is corrected.
     #[schema(value_type = String)]
     pub condition: OpenEnum<MapCondition>,
     /// SHA-256 digest of the file, in hex.

@@ -112,7 +112,7 @@ pub struct StoredProof {
     /// What was observed, or who confirmed that the member is off.
     #[schema(value_type = Object)]
     pub evidence: Option<Value>,
-    /// Whether recovery of the member's instances has already begun on the basis of this proof.
+    /// Whether failover of the member's instances has already begun on the basis of this proof.
     pub recovery_started: bool,
     /// Why the proof is invalid: `withdrawn` (later evidence contradicted it) or `replaced` (by a later
     /// proof).
@@ -165,7 +165,7 @@ pub struct Explanation {
     pub member: String,
     /// The member's condition, as a summary for people.
     pub condition: Condition,
-    /// The decision on whether to switch the member off.
+    /// The decision on whether to power the member off.
     pub judged: Option<MemberVerdict>,
     /// The results of all guards, in order.
     pub guards: Vec<GuardOutcome>,

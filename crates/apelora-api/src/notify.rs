@@ -12,7 +12,9 @@ use crate::OpenEnum;
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum TargetKind {
-    /// Plain-text mail over SMTP.
+    /// Plain-text email over SMTP. A request may also call it `email`.
+    #[serde(alias = "email")]
+    #[strum(to_string = "mail", serialize = "email")]
     Mail,
     /// A topic of an ntfy server.
     Ntfy,
@@ -24,8 +26,10 @@ pub enum TargetKind {
     Teams,
     /// JSON, signed as Standard Webhooks specifies.
     Json,
-    /// A URL that is called about once a minute while Apelora works. It gets no messages.
+    /// A URL that is called about once a minute while Apelora works. It gets no notifications.
     Heartbeat,
+    /// PagerDuty's Events API v2. It gets only what requires action, and the end of that.
+    Pagerduty,
 }
 
 impl TargetKind {
@@ -46,9 +50,10 @@ pub struct NewTarget {
     pub name: String,
     /// The protocol and format.
     pub kind: TargetKind,
-    /// The URL. It is a secret: only its host is ever shown.
+    /// The URL. It is a secret: only its host is ever shown. For `pagerduty`, an empty one selects the US service region.
     pub address: String,
-    /// The password for `mail`, a bearer token for `ntfy` and `heartbeat`, or the signing key for `json`.
+    /// The password for `mail`, a bearer token for `ntfy` and `heartbeat`, the signing key for `json`, or the routing key
+    /// for `pagerduty`.
     #[serde(default)]
     pub secret: Option<String>,
     /// The URL of an HTTP proxy through which an `https` address is reached.
@@ -60,9 +65,12 @@ pub struct NewTarget {
     /// The recipients of mail.
     #[serde(default)]
     pub to: Vec<String>,
-    /// Whether the target gets only what needs a person. Otherwise it gets everything.
+    /// Whether the target gets only what requires action. Otherwise it gets everything.
     #[serde(default)]
     pub only_needs_person: bool,
+    /// The start of each `dedup_key` of a `pagerduty` target. By default, it is unique to the target.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dedup_prefix: Option<String>,
 }
 
 /// A target, without its secrets.
@@ -70,20 +78,20 @@ pub struct NewTarget {
 pub struct Target {
     /// The target's name.
     pub name: String,
-    /// `mail`, `ntfy`, `slack`, `discord`, `teams`, `json` or `heartbeat`.
+    /// `mail`, `ntfy`, `slack`, `discord`, `teams`, `json`, `heartbeat` or `pagerduty`.
     #[schema(value_type = String)]
     pub kind: OpenEnum<TargetKind>,
     /// The host of its address.
     pub host: String,
-    /// Whether it gets only what needs a person.
+    /// Whether it gets only what requires action.
     pub only_needs_person: bool,
-    /// How many messages wait for it in the outbox.
+    /// How many notifications wait for it in the outbox.
     pub waiting: u64,
-    /// When it last accepted a message or a heartbeat, in ISO 8601. Null if it never has.
+    /// When it last accepted a notification or a heartbeat, in ISO 8601. Null if it never has.
     pub delivered_at: Option<String>,
     /// Why the latest attempt failed. Null if it succeeded.
     pub error: Option<String>,
-    /// Whether it keeps failing. That makes the verdict `at_risk`.
+    /// Whether it keeps failing. That makes the status `at_risk`.
     pub failing: bool,
 }
 
@@ -99,20 +107,20 @@ pub struct Targets {
 pub struct RemovedTarget {
     /// The target's name.
     pub name: String,
-    /// How many waiting messages were deleted with it.
+    /// How many waiting notifications were deleted with it.
     pub dropped: u64,
 }
 
-/// A request to send a test message. It has no fields.
+/// A request to send a test notification. It has no fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TestTarget {}
 
-/// The result of a test message.
+/// The result of a test notification.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TestedTarget {
     /// The target's name.
     pub name: String,
-    /// Whether the target accepted the message.
+    /// Whether the target accepted the notification.
     pub delivered: bool,
     /// The status of the target's answer, or why there was none. It never quotes the answer's body.
     pub answer: String,

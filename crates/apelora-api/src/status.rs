@@ -7,11 +7,12 @@ use apelora_fencing::restart_plan::Health;
 use apelora_status::Product;
 use apelora_status::condition::MemberState;
 pub use apelora_status::document::Activity;
+use apelora_status::foreign_text::shell_quote;
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
 use utoipa::ToSchema;
 
-use crate::{FindingKind, NetworkLease, OpenEnum, Passing};
+use crate::{ClusterSummary, FindingKind, NetworkLease, OpenEnum, Passing, ServerState};
 
 /// How the cluster is doing. The variants are ordered from good to bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -49,19 +50,22 @@ impl Level {
     }
 }
 
-/// The verdict: whether anything is down, and whether the cluster would survive the loss of any one server.
+/// The status: whether anything is down, and whether the cluster would survive the loss of any one server.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Status {
     /// `protected`, `at_risk`, `down` or `unknown`: the worst level of the findings.
     #[schema(value_type = String)]
     pub level: OpenEnum<Level>,
-    /// Whether some finding lasts until a person acts. That is urgent if the finding's level is `down`.
+    /// Whether some finding lasts until an operator acts. That is urgent if the finding's level is `down`.
     pub needs_person: bool,
-    /// The verdict in a few sentences.
+    /// The status in a few sentences.
     pub headline: String,
-    /// The verdict for a first glance.
+    /// The status for a first glance.
     #[serde(default)]
     pub brief: Brief,
+    /// The key figures of the cluster. Absent if the installation has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<ClusterSummary>,
     /// How many of `servers` are protected.
     pub protected: usize,
     /// The members of the cluster, sorted by name.
@@ -72,7 +76,7 @@ pub struct Status {
     pub instances: usize,
     /// The instances that should run and do not. Outside the project `default`, a name is `project/name`.
     pub down: Vec<String>,
-    /// Present if the installation has never had a worker or a cluster. The verdict is then about its holds alone.
+    /// Present if the installation has never had a worker or a cluster. The status is then about its holds alone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holds: Option<HoldSummary>,
     /// `lxd`, or `old_lxd` for LXD 5.0. Absent for Incus, and while no worker leads.
@@ -81,10 +85,10 @@ pub struct Status {
     pub product: Product,
 }
 
-/// The verdict for a first glance, with the names of instances apart from the sentences.
+/// The status for a first glance, with the names of instances apart from the sentences.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Brief {
-    /// One or two short sentences.
+    /// Up to three short sentences, of which the last says whether action is required.
     pub title: String,
     /// The sentences of a long `headline` that the title lacks. Absent if the headline has three at most.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -155,7 +159,7 @@ impl Status {
     }
 }
 
-/// What the verdict says about one member.
+/// What the status says about one member.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ServerStatus {
     /// The member's name.
@@ -163,7 +167,15 @@ pub struct ServerStatus {
     /// The member's state, as in its `condition`.
     #[schema(value_type = String)]
     pub state: MemberState,
-    /// Whether its movable instances would run again without a person if it alone failed now.
+    /// The state as it is shown: `online`, `locked`, `evacuated`, `isolated`, `unreachable`, `offline`, `offline_locked`,
+    /// `booting`, `being_fenced`, `fenced`, `not_fenced`, `not_a_member` or `unknown`.
+    #[serde(default)]
+    #[schema(value_type = Option<String>)]
+    pub shown_state: Option<OpenEnum<ServerState>>,
+    /// That state and its cause, in one sentence.
+    #[serde(default)]
+    pub sentence: String,
+    /// Whether its movable instances would run again automatically if it alone failed now.
     pub protected: bool,
     /// The proofs that protect it: `power-off` (its BMC), `cut-off` (its network lease) or `lease-dead` (its storage
     /// lease). Only the first needs the BMC. Absent if it is not protected, or has no BMC and nothing to restart.
@@ -178,10 +190,10 @@ pub struct ServerStatus {
     pub instances: usize,
     /// Its instances that can never move, such as those with a local disk.
     pub immovable: Vec<String>,
-    /// Its running instances that a recovery would move and leave stopped.
+    /// Its running instances that a failover would move and leave stopped.
     #[serde(default)]
     pub left_stopped: Vec<String>,
-    /// Whether it is off, and a restart cannot go on without a person.
+    /// Whether it is fenced, and a restart cannot go on automatically.
     #[serde(default)]
     pub stalled: bool,
     /// The health that its BMC reports: `ok`, `warning` or `critical`. Null if the BMC reports none.
@@ -196,7 +208,7 @@ pub struct ServerStatus {
     /// Whether its proof is `cut-off`: it sends nothing, but may still have power. Absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cut_off: bool,
-    /// The instances that recoveries took from it and that have not returned, although it runs. Absent if there are none.
+    /// The instances that failovers took from it and that have not returned, although it runs. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub away: Vec<String>,
     /// Those of `away` that `member move-back` leaves, because it would have to stop an instance that is ephemeral or
@@ -206,6 +218,13 @@ pub struct ServerStatus {
 }
 
 impl ServerStatus {
+    /// The state as it is shown. It is approximated if the server that has answered is older or newer.
+    pub fn shown_state(&self) -> ServerState {
+        self.shown_state.as_ref().and_then(OpenEnum::known).unwrap_or_else(|| {
+            ServerState::of(self.state, None, self.state == MemberState::Locked, self.network_lease.as_ref())
+        })
+    }
+
     /// The instances that its protection does not cover.
     pub fn exceptions(&self) -> Vec<&str> {
         self.immovable.iter().chain(&self.left_stopped).map(String::as_str).collect()
@@ -239,7 +258,7 @@ pub struct Finding {
     /// The level that this finding alone would give. A finding with `protected` is only a note.
     #[schema(value_type = String)]
     pub level: OpenEnum<Level>,
-    /// Whether the finding lasts until a person acts.
+    /// Whether the finding lasts until an operator acts.
     pub needs_person: bool,
     /// The members that the finding is about. Empty if it is about none in particular.
     pub members: Vec<String>,
@@ -247,9 +266,45 @@ pub struct Finding {
     pub sentence: String,
     /// The next command to run, if there is one.
     pub command: Option<String>,
+    /// A shorter form of `sentence` and `command`, without the facts that the headline has. Absent for most findings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advice: Option<Advice>,
+}
+
+/// What to do about a finding.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Advice {
+    /// The instruction, in whole sentences. It ends with any precondition of `command`.
+    pub text: String,
+    /// The command for an operator. Never run it automatically: it may be dangerous unless that precondition holds.
+    pub command: Option<String>,
+    /// The path of a runbook below `/ui/docs/`, if one fits better than that of the finding's code.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runbook: Option<String>,
 }
 
 impl Finding {
+    /// Returns the text to show below the headline, and the command that follows on its own line.
+    ///
+    /// If action is required and the finding has no command, that is the one which shows its first member.
+    pub fn instructions(&self) -> Advice {
+        if let Some(advice) = &self.advice {
+            return advice.clone();
+        }
+        let lead_in = self.command.as_ref().and_then(|it| self.sentence.strip_suffix(&format!(" `{it}`.")));
+        let text =
+            lead_in.map_or_else(|| self.sentence.clone(), |it| format!("{}:", it.trim_end_matches(':')));
+        let member = self.members.first().filter(|_| self.needs_person);
+        let show_member = member.map(|name| format!("apelora member show {}", shell_quote(name)));
+        Advice { text, command: self.command.clone().or(show_member), runbook: None }
+    }
+
+    /// The path of its runbook below `/ui/docs/`, if it has one.
+    pub fn runbook(&self) -> Option<&str> {
+        let own = self.advice.as_ref().and_then(|advice| advice.runbook.as_deref());
+        own.or_else(|| FindingKind::of(&self.code)?.runbook.map(|(_, path)| path))
+    }
+
     /// Whether and when it passes by itself. One from a newer version is taken to last.
     pub fn passing(&self) -> Passing {
         FindingKind::of(&self.code).map_or(Passing::Never, |kind| kind.passing)
@@ -283,7 +338,7 @@ pub struct PlacedInstance {
     /// it as Error) or `unknown`.
     #[schema(value_type = String)]
     pub activity: OpenEnum<Activity>,
-    /// Whether it would be moved without a person if its member failed now, and started again if it runs.
+    /// Whether it would be moved automatically if its member failed now, and started again if it runs.
     pub protected: bool,
     /// Whether it runs or ran, and its settings leave it stopped after a failure or a reboot.
     #[serde(default)]

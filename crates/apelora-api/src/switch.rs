@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// A request to enable or disable protection for the whole cluster.
+/// A request to enable or disable HA for the whole cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct SetSwitch {
     /// Why, for the audit trail, in 1 to 4,096 characters.
@@ -14,7 +14,7 @@ pub struct SetSwitch {
 /// The switch after a request to set it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Switch {
-    /// Whether protection is enabled.
+    /// Whether HA is enabled.
     pub enabled: bool,
     /// Whether this request has changed the switch.
     pub changed: bool,

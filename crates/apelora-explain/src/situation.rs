@@ -94,7 +94,7 @@ impl Situation<'_> {
         let mut condition = self.with_end_of_wait(self.describe_server());
         if self.row.is_some_and(|row| row.double_run.is_some()) {
             if condition.state == MemberState::Healthy {
-                condition = Condition::new(MemberState::Healthy, "running".to_owned());
+                condition = Condition::new(MemberState::Healthy, "online".to_owned());
             }
             condition = condition
                 .with_clause("DANGER: it may still run instances that were moved away")
@@ -107,7 +107,7 @@ impl Situation<'_> {
             condition = condition.with_clause(&clause).with_needs_person(true);
         }
         if condition.state == MemberState::NotProvenOff {
-            let labelled = format!("NOT PROVEN OFF, {}", condition.sentence);
+            let labelled = condition.sentence.replacen("offline for ", "offline and not fenced for ", 1);
             condition.unlabelled = Some(std::mem::replace(&mut condition.sentence, labelled));
         }
         condition
@@ -130,14 +130,15 @@ impl Situation<'_> {
         match (&self.facts.status, proof) {
             _ if self.power_off == Some(RecordStatus::Sent) => Condition::new(
                 MemberState::BeingSwitchedOff,
-                "being switched off: the power-off was sent, and its BMC does not read Off yet".to_owned(),
+                "being fenced (BMC power-off): the power-off was sent, and its BMC does not read Off yet"
+                    .to_owned(),
             ),
             (Some(status), _) if status.is_alive() => self.describe_running(status),
             (status, Some(proof)) if status.is_some() || !self.world.view.readable => {
                 self.describe_proven_off(proof)
             }
             (None, _) if !self.world.view.readable => {
-                let sentence = "not known: the cluster's member list cannot be read".to_owned();
+                let sentence = "unknown: the cluster's member list cannot be read".to_owned();
                 let unknown = Condition::new(MemberState::Unknown, sentence).with_needs_person(true);
                 unknown.with_reason(ReasonCode::ViewUnreadable.as_str())
             }
@@ -150,7 +151,7 @@ impl Situation<'_> {
             (Some(other), _) => {
                 let name = other.as_str().escape_debug();
                 let sentence = format!(
-                    "the cluster reports it as \"{name}\", which this version does not know; it is not switched off"
+                    "the cluster reports it as \"{name}\", which this version does not know; it is not powered off"
                 );
                 Condition::new(MemberState::Unknown, sentence).with_needs_person(true)
             }
@@ -160,10 +161,10 @@ impl Situation<'_> {
     fn describe_running(&self, status: &ListedStatus) -> Condition {
         let name = &self.facts.name;
         if self.facts.power_locked {
-            return self.with_lock(Condition::new(MemberState::Locked, "running".to_owned()));
+            return self.with_lock(Condition::new(MemberState::Locked, "online".to_owned()));
         }
         let unprotected = |reason: ReasonCode, cause: String| {
-            let unprotected = Condition::new(MemberState::Unprotected, format!("running, but {cause}"));
+            let unprotected = Condition::new(MemberState::Unprotected, format!("online, but {cause}"));
             unprotected.with_needs_person(true).with_reason(reason.as_str())
         };
         let without_bmc = |reason: ReasonCode, cause: String| match self.is_protected_by_network_lease() {
@@ -196,14 +197,13 @@ impl Situation<'_> {
             check_error.and_then(|reason| Some((reason, persistent_reason_text(reason)?)))
         {
             let cause = format!(
-                "if it fails, it cannot be switched off: {cause}. On the worker's host, `apelora bmc check {}` says more",
+                "if it fails, it cannot be powered off: {cause}. On the worker's host, `apelora bmc check {}` says more",
                 shell_quote(name)
             );
             return without_bmc(reason, cause);
         }
         if self.facts.disable_power_off {
-            let cause =
-                "if it fails, it is not switched off: its node has `disable_power_off` set".to_owned();
+            let cause = "if it fails, it is not powered off: its node has `disable_power_off` set".to_owned();
             return unprotected(ReasonCode::PowerOffDisabled, cause).with_needs_person(false);
         }
         let sentence = match status {
@@ -220,7 +220,7 @@ impl Situation<'_> {
             let is_booting =
                 self.facts.boot_left.is_some() && self.row.is_some_and(|row| !row.boot.was_off());
             let (time, status) = (format_duration(silent_for + self.age), ListedStatus::Moved(moved));
-            let silent = format!("silent for {time} while the cluster lists it as {}", status.as_str());
+            let silent = format!("unreachable for {time} while the cluster lists it as {}", status.as_str());
             let silent =
                 Condition::new(MemberState::Silent, silent).with_reason(ReasonCode::NotOffline.as_str());
             let has_power = self.absence.reads_on_for.is_some_and(|age| age < silent_for + self.age);
@@ -228,12 +228,12 @@ impl Situation<'_> {
                 _ if is_booting => silent.with_clause("its power has come back, so it may be booting"),
                 _ if has_power && self.has_waiting_instances() => silent
                     .with_clause(
-                        "its BMC reads On, and Apelora never switches such a member off. If it hangs, switch it off by \
-                         hand: its instances can then restart elsewhere",
+                        "its BMC reads On, and Apelora never powers such a member off. If it hangs, power it off \
+                         manually: its instances can then fail over",
                     )
                     .with_needs_person(true),
                 Action::Watch => {
-                    silent.with_clause("it counts as off once its BMC has read Off for a minute")
+                    silent.with_clause("it is fenced once its BMC has read Off for a minute")
                 }
                 _ => self.with_confirmation(silent),
             });
@@ -253,11 +253,11 @@ impl Situation<'_> {
         let late_left = self.facts.late_left().unwrap_or_default().saturating_sub(self.age);
         let left = self.world.fence_after.saturating_sub(offline_for).max(late_left);
         let silent_for = self.silent_for();
-        let silent = format!("silent for {}", format_duration(silent_for));
+        let silent = format!("offline for {}", format_duration(silent_for));
         if self.facts.power_locked {
             let mut locked = self.with_lock(Condition::new(MemberState::Locked, silent));
             if self.has_waiting_instances() && self.instances.iter().any(|it| it.plan == PlanKind::Restart) {
-                locked = locked.with_aside("the lock prevents no restart elsewhere once it is proven off");
+                locked = locked.with_aside("the lock does not prevent a failover once it is fenced");
             }
             return locked.with_reason(ReasonCode::PowerLocked.as_str());
         }
@@ -317,21 +317,24 @@ impl Situation<'_> {
                 None => {
                     let left =
                         if left.as_secs() == 0 { "a moment".to_owned() } else { format_duration(left) };
-                    let sentence = format!("{silent}; it is switched off in {left} unless it comes back");
+                    let sentence =
+                        format!("{silent}; it will be fenced by its BMC in {left} unless it comes back");
                     Condition { will_be_switched_off: true, ..Condition::new(MemberState::Silent, sentence) }
                 }
                 Some((reason, cause)) => {
-                    let sentence = format!("{silent}, and it cannot be switched off: {cause}");
-                    Condition::new(MemberState::Silent, sentence).with_reason(reason.as_str())
+                    let sentence = format!("{silent}, and it cannot be fenced: {cause}");
+                    Condition::new(MemberState::Silent, sentence)
+                        .with_reason(reason.as_str())
+                        .with_cause(cause)
                 }
             };
         }
         if let Some((reason, cause)) = blocker {
             let sentence = format!("{silent}: {cause}. {}", inspection_hint(reason));
             let condition = Condition::new(MemberState::NotProvenOff, sentence).with_needs_person(true);
-            let condition = self.with_confirmation(condition).with_reason(reason.as_str());
+            let condition = self.with_confirmation(condition).with_reason(reason.as_str()).with_cause(cause);
             return match self.has_storage_lease {
-                true => condition.with_aside("the end of its storage lease can also prove that"),
+                true => condition.with_aside("the expiry of its storage lease also fences it"),
                 false => condition,
             };
         }
@@ -343,7 +346,7 @@ impl Situation<'_> {
             }
             _ => Condition::new(
                 MemberState::BeingSwitchedOff,
-                format!("{silent}; it is being switched off now"),
+                format!("{silent}; it is being fenced (BMC power-off) now"),
             ),
         }
     }
@@ -352,12 +355,12 @@ impl Situation<'_> {
     fn describe_stranded(silent: &str, cause: &str, left: Duration) -> Condition {
         let condition = if left.is_zero() {
             let sentence = format!(
-                "{silent}, and left on: {cause}. Look at the server and its network, and reboot it if it \
-                 hangs. If its instances only lack a target, make room on another server"
+                "{silent}, and left powered on: {cause}. Check the server and its network, and reboot it if it hangs. \
+                 If its instances only lack a target, make room on another server"
             );
             Condition::new(MemberState::NotProvenOff, sentence).with_needs_person(true)
         } else {
-            Condition::new(MemberState::Silent, format!("{silent}, and left on: {cause}"))
+            Condition::new(MemberState::Silent, format!("{silent}, and left powered on: {cause}"))
         };
         condition.with_reason(ReasonCode::NothingToRestart.as_str())
     }
@@ -383,14 +386,14 @@ impl Situation<'_> {
                 "and it has stopped answering".to_owned()
             };
             format!(
-                "{past}; it is left on, since no instance would restart elsewhere. Look at {product} on {}",
+                "{past}; it is left powered on, since no instance would fail over. Check {product} on {}",
                 self.facts.name
             )
         } else if life.age < PROBE_TOLERANCE {
             let (name, left) = (&self.facts.name, format_duration(limit.saturating_sub(offline_for)));
-            let then = if is_blocked { "" } else { ", and then switched off" };
+            let then = if is_blocked { "" } else { ", and then powered off" };
             format!(
-                "but {sign}; it is left on for {left} more{then}. Look at {product} on {name}; for longer work: \
+                "but {sign}; it is left powered on for {left} more{then}. Check {product} on {name}; for longer work: \
                  `apelora member work start {} --reason TEXT`",
                 shell_quote(name)
             )
@@ -398,12 +401,12 @@ impl Situation<'_> {
             let (ago, left) =
                 (life.age + self.age, self.world.fence_after.saturating_sub(life.age + self.age));
             format!(
-                "and it stopped answering {} ago; it is left on for {} more",
+                "and it stopped answering {} ago; it is left powered on for {} more",
                 format_duration(ago),
                 format_duration(left)
             )
         };
-        let sentence = format!("Offline for {}, {outlook}", format_duration(offline_for));
+        let sentence = format!("offline for {}, {outlook}", format_duration(offline_for));
         Condition::new(MemberState::Silent, sentence)
             .with_needs_person(true)
             .with_reason(ReasonCode::StillRuns.as_str())
@@ -416,20 +419,20 @@ impl Situation<'_> {
         let summary = match self.row.map(|row| row.boot) {
             Some(Boot::Awaited) if self.facts.network_lease.is_some_and(|bar| bar.boot_left.is_some()) => {
                 format!(
-                    "booting, or still off: the whole cluster was down; it is not cut off for {left_text} more (until {until})"
+                    "possibly booting, or still off: the whole cluster was down; it is not fenced for {left_text} more (until {until})"
                 )
             }
             Some(Boot::Awaited) => format!(
-                "booting, or still off: the whole cluster was down; it is not switched off until {left_text} after its \
+                "possibly booting, or still off: the whole cluster was down; it is not powered off until {left_text} after its \
                  power is back"
             ),
             Some(Boot::Since(ago)) => format!(
-                "booting, or hanging: its power came back {} ago; it is not switched off for {left_text} more (until \
+                "possibly booting: its power came back {} ago; it is not powered off for {left_text} more (until \
                  {until})",
                 format_duration(ago + self.age),
             ),
             // The event that started the boot is not stored yet.
-            _ => format!("booting, or hanging; it is not switched off for {left_text} more (until {until})"),
+            _ => format!("possibly booting; it is not powered off for {left_text} more (until {until})"),
         };
         let waiting = if self.has_waiting_instances() {
             format!(". Its instances have been down for {}", format_duration(silent_for))
@@ -437,7 +440,7 @@ impl Situation<'_> {
             String::new()
         };
         let is_awaited = self.row.is_some_and(|row| row.boot == Boot::Awaited);
-        let dark = if is_awaited && self.facts.network_lease.is_some() { " or stays dark" } else { "" };
+        let dark = if is_awaited && self.facts.network_lease.is_some() { " or stays off" } else { "" };
         let sentence = format!(
             "{summary}{waiting}. If it hangs{dark}: `apelora member end-boot {}`",
             shell_quote(self.facts.name.as_str())
@@ -476,11 +479,11 @@ impl Situation<'_> {
         if let Some(age) = self.shutdown_age() {
             let ago = format_duration(age + self.age);
             return condition.with_clause(&format!(
-                "it began a clean shutdown {ago} ago, and is not switched off until it has had time to boot"
+                "it began a clean shutdown {ago} ago, and is not powered off until it has had time to boot"
             ));
         }
         let Some(PowerLock { set_by: by, reason, since }) = self.lock else {
-            return condition.with_clause("Apelora does not switch it off: its node has a power lock");
+            return condition.with_clause("Apelora does not power it off: its node has a power lock");
         };
         let purpose = reason.as_ref().map(|reason| format!(" for \"{reason}\"")).unwrap_or_default();
         let age = self.now.saturating_sub(*since);
@@ -489,13 +492,12 @@ impl Situation<'_> {
         } else {
             format!("for {}", format_duration(age))
         };
-        condition.with_aside(&format!("Apelora does not switch it off: locked by {by}{purpose} {since}"))
+        condition.with_aside(&format!("Apelora does not power it off: locked by {by}{purpose} {since}"))
     }
 
     fn describe_proven_off(&self, proof: &ProofRow) -> Condition {
         let ago = format_duration(proof.age + self.age);
-        let (verb, source) = ProofText::of(proof.kind).condition;
-        let off = format!("{verb} {ago} ago{source}");
+        let off = format!("fenced ({}) {ago} ago", ProofText::of(proof.kind).method);
         let restarts = RestartSummary::from_instances(self.instances);
         let progress = |state| {
             let sentence = format!("{off}, {}", restarts.describe(&self.facts.name, proof.kind.is_cut_off()));

@@ -298,7 +298,7 @@ impl StatusBuilder {
                 ));
             }
             for listed in view.members().iter().filter(|listed| map.get(&listed.name).is_none()) {
-                warnings.push(format!("The map does not name {}: it cannot be switched off.", listed.name));
+                warnings.push(format!("The map does not name {}: it cannot be powered off.", listed.name));
             }
         }
         MapStatus {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr, VariantArray};
 
-pub use self::reason_text::{inspection_hint, persistent_reason_text, transient_reason_text};
+pub use self::reason_text::{CHECK_SERVER, inspection_hint, persistent_reason_text, transient_reason_text};
 use crate::time::format_duration;
 
 /// The state of a member. The variants are ordered by urgency, most urgent first.
@@ -84,9 +84,12 @@ pub struct Condition {
     pub may_be_booting: bool,
     /// The stable name of the reason: a reason code or an obstacle to the restarts.
     pub reason: Option<String>,
+    /// Why the member cannot be fenced, as a clause without times or advice.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
     /// The full explanation in one sentence, without the member's name and the final period.
     pub sentence: String,
-    /// The sentence without the state's name in capitals, if it begins with that.
+    /// The sentence without "not fenced", if it says that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unlabelled: Option<String>,
     /// The sentence without that name, the command that confirms, and a person's power lock, whose reason is user text.
@@ -107,6 +110,7 @@ impl Condition {
             will_be_switched_off,
             may_be_booting: false,
             reason: None,
+            cause: None,
             sentence,
             unlabelled: None,
             brief,
@@ -130,6 +134,11 @@ impl Condition {
         Self { reason: Some(reason.to_owned()), ..self }
     }
 
+    /// Sets why the member cannot be fenced.
+    pub fn with_cause(self, cause: &str) -> Self {
+        Self { cause: Some(cause.to_owned()), ..self }
+    }
+
     /// Sets whether a person must act.
     pub fn with_needs_person(self, needs_person: bool) -> Self {
         Self { needs_person, ..self }
@@ -141,11 +150,11 @@ impl Condition {
     /// if no worker has ever checked the member.
     pub fn outdated(last: Option<&Self>, age: Option<Duration>) -> Self {
         let Some(age) = age else {
-            return Self::new(MemberState::Unknown, "not known: no worker has looked yet".to_owned());
+            return Self::new(MemberState::Unknown, "unknown: no worker has checked it yet".to_owned());
         };
         let unknown = Self::new(
             MemberState::Unknown,
-            format!("not known: nobody has looked for {}", format_duration(age)),
+            format!("unknown: no worker has checked it for {}", format_duration(age)),
         );
         let Some(last) = last else { return unknown };
         let brief = last.brief.as_ref().map(|brief| format!("{}; before that: {brief}", unknown.sentence));
@@ -158,7 +167,7 @@ impl Condition {
     pub fn just_confirmed(age: Duration) -> Self {
         let ago = format_duration(age);
         let sentence = format!(
-            "confirmed off by a person {ago} ago; no instance restarts before a worker has seen that"
+            "fenced (confirmed manually) {ago} ago; no instance restarts before a worker has seen that"
         );
         Self::new(MemberState::ProvenOff, sentence)
     }

@@ -46,8 +46,8 @@ impl Product {
 
 /// Says what Apelora cannot do on [`Product::OldLxd`].
 pub const OLD_LXD_LIMITS: &str = "LXD 5.0 reports no uptimes, so Apelora cannot see that a server has rebooted. A \
-    shutdown lock lasts its full time, you are asked whether instances run twice whenever a recovered server returns, \
-    and `apelora member move-back` refuses. LXD 5.21 has none of these limits.";
+    shutdown lock lasts its full time, Apelora warns that instances may run twice whenever a server returns after a \
+    failover, and `apelora member move-back` refuses. LXD 5.21 has none of these limits.";
 
 /// Says how to return an instance to `member` on [`Product::OldLxd`].
 pub fn return_by_hand(member: &str) -> String {

@@ -1,11 +1,12 @@
-//! Sums the verdict up in one or two short sentences, which name no instance.
+//! Summarizes the status in up to three short sentences, which name no instance.
 
-use apelora_api::{Brief, Finding, Level, Status};
-use apelora_fencing::ReasonCode;
-use apelora_status::condition::MemberState;
+use apelora_api::{Brief, FindingCode as Code, Level, Status};
 
 use crate::facts::{Facts, Server};
-use crate::headline::{CANNOT_TELL, Outcome, all_clear, count_protected, failed_servers, is_planned};
+use crate::headline::{
+    CANNOT_TELL, Outcome, call_to_action, count_protected, describe_isolated, describe_servers,
+    failed_servers, is_planned,
+};
 use crate::instances::Placed;
 use crate::text::Names;
 
@@ -30,22 +31,27 @@ pub(crate) fn compose(
         (count, true) => Some(format!("{count} instances are down.")),
         (count, false) => Some(format!("{count} instances may be down.")),
     };
-    let call = status.findings.iter().any(Finding::is_urgent).then(|| "You are needed.".to_owned());
-    let planned: Vec<_> = facts.members().filter(|server| is_planned(status, server)).collect();
-    let work = (!planned.is_empty()).then(|| format!("{}.", clause(&planned, "in planned work")));
+    let planned: Names = facts.members().filter(|it| is_planned(status, it)).map(|it| it.name).collect();
+    let work = (!planned.is_empty()).then(|| describe_planned(&planned));
+    let isolated = status.findings.iter().find(|finding| finding.code == Code::ValveClosed);
+    let isolated = isolated.map(|finding| describe_isolated(&Names::from_iter(&finding.members)));
     let protection =
         if status.level() == Level::Unknown { CANNOT_TELL.to_owned() } else { count_protected(status) };
     let sentences = match down {
         _ if !failed.is_empty() => {
-            let is_calm = outcome.restarted.is_empty();
-            let rest = down.or(call).or_else(|| (!is_calm).then(|| "No instance is down.".to_owned()));
-            [Some(describe_failed(&failed)), rest]
+            let has_restarted = !outcome.restarted.is_empty();
+            [
+                Some(describe_failed(facts, &failed)),
+                down.or_else(|| has_restarted.then(|| "No instance is down.".to_owned())),
+            ]
         }
-        Some(down) => [Some(down), call.or(work)],
-        None => [Some(protection), call.or(work).or_else(|| advice(status))],
+        _ if isolated.is_some() => [isolated, down],
+        Some(down) => [Some(down), work],
+        None => [Some(protection), work],
     };
+    let call = call_to_action(status).to_owned();
     Brief {
-        title: sentences.into_iter().flatten().collect::<Vec<_>>().join(" "),
+        title: sentences.into_iter().flatten().chain([call]).collect::<Vec<_>>().join(" "),
         details: None,
         outlook: outlook.filter(|_| failed.is_empty() && status.level() != Level::Unknown),
         restarting: outcome.restarting.0,
@@ -60,49 +66,20 @@ pub(crate) fn details(title: &str, headline: &[String]) -> Option<String> {
     (headline.len() > OPENING_MAX).then(|| rest.join(" "))
 }
 
-/// Says whether a person has something to do while nothing is down.
-fn advice(status: &Status) -> Option<String> {
-    match status.findings.iter().filter(|finding| finding.needs_person).count() {
-        _ if status.level() == Level::Protected => Some(all_clear(status).to_owned()),
-        0 => None,
-        1 => Some("One thing needs you.".to_owned()),
-        count => Some(format!("{count} things need you.")),
+fn describe_failed(facts: &Facts<'_>, failed: &[&Server<'_>]) -> String {
+    let (count, state) = (failed.len(), failed[0].shown_state());
+    if count <= NAMED_MAX {
+        describe_servers(facts, failed).join(" ")
+    } else if failed.iter().all(|server| server.shown_state() == state) {
+        format!("{count} servers are {}.", state.label())
+    } else {
+        format!("{count} servers have failed.")
     }
 }
 
-fn describe_failed(failed: &[&Server<'_>]) -> String {
-    match failed {
-        [first, ..] if failed.iter().all(|server| state(server) == state(first)) => {
-            format!("{}.", clause(failed, state(first)))
-        }
-        [first, second] => {
-            format!("{}, and {}.", clause(&[first], state(first)), clause(&[second], state(second)))
-        }
-        _ => format!("{} servers have failed.", failed.len()),
-    }
-}
-
-/// Says that `servers` are in `state`.
-fn clause(servers: &[&Server<'_>], state: &str) -> String {
-    let names: Names = servers.iter().map(|server| server.name).collect();
-    match servers.len() {
-        ..=NAMED_MAX => format!("{names} {} {state}", names.is()),
-        count => format!("{count} servers are {state}"),
-    }
-}
-
-fn state(server: &Server<'_>) -> &'static str {
-    match server.condition.state {
-        _ if server.is_cut_off() => "cut off",
-        _ if server.is_off() => "off",
-        MemberState::NotProvenOff => "not proven off",
-        MemberState::BeingSwitchedOff if server.is_barred() => "being cut off",
-        MemberState::BeingSwitchedOff => "being switched off",
-        MemberState::Booting => "booting, or hanging",
-        MemberState::Unknown => "in an unknown state",
-        _ if server.condition.reason.as_deref() == Some(ReasonCode::StillRuns.as_str()) => {
-            "Offline, but running"
-        }
-        _ => "silent",
+fn describe_planned(names: &Names) -> String {
+    match names.0.len() {
+        ..=NAMED_MAX => format!("{names} {} in planned maintenance.", names.is()),
+        count => format!("{count} servers are in planned maintenance."),
     }
 }

@@ -16,9 +16,9 @@ pub(crate) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     let describe = |server: &Server<'_>| {
         let (name, found) = (server.name, server.double_run?);
         let cause = match found.has_kept_running {
-            true => "counted as off, but its uptime shows that it was running then",
-            false if is_old_lxd => "counted as off and is back, and LXD 5.0 cannot show that it has rebooted",
-            false => "counted as off and is back, and its uptime cannot be read",
+            true => "was fenced, but its uptime shows that it was running then",
+            false if is_old_lxd => "was fenced and is back, and LXD 5.0 cannot show that it has rebooted",
+            false => "was fenced and is back, and its uptime cannot be read",
         };
         let remedy = match is_old_lxd {
             true => format!(

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_api::NetworkLease;
+use apelora_api::{LeaderState, NetworkLease};
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::stored_rows::DoubleRun;
 use apelora_fencing::{MemberName, ProofKind, ReasonCode};
@@ -21,6 +21,8 @@ use crate::instances::is_restarting;
 pub struct Facts<'a> {
     /// Whether a leader watches the cluster.
     pub watch: LeaderView<'a>,
+    /// Whether a worker holds the leader lease. It is unknown exactly if the database has no quorum.
+    pub leader_state: LeaderState,
     /// Whether a time without a member list has just ended, so that the reports of hosts and workers may be missing or old.
     pub is_after_gap: bool,
     /// The outage of the whole cluster that has ended recently.
@@ -94,6 +96,8 @@ pub struct Server<'a> {
     pub network_lease: Option<NetworkLease>,
     /// The kind of the proof that stands for it.
     pub proof: Option<ProofKind>,
+    /// The user who has confirmed that it is powered off, if that is its proof.
+    pub confirmed_by: Option<String>,
     /// Whether it has a power lock, be it a person's or that of a clean shutdown.
     pub is_locked: bool,
     /// Whether it is away, and its incident counts that as unplanned. A later lock does not change this.

@@ -1,10 +1,10 @@
 //! Answers whether anything is down now: servers that have failed or are in planned work, and their instances.
 
-use apelora_api::{Activity, Finding, FindingCode as Code, FindingKind, Level, NetworkLease};
+use apelora_api::{Activity, Advice, Finding, FindingCode as Code, FindingKind, Level, NetworkLease};
 use apelora_fencing::ReasonCode;
 use apelora_status::Product;
-use apelora_status::condition::{MemberState, persistent_reason_text};
-use apelora_status::document::InstanceStatus;
+use apelora_status::condition::{CHECK_SERVER, MemberState, inspection_hint, persistent_reason_text};
+use apelora_status::document::{InstanceStatus, PlanKind};
 use apelora_status::foreign_text::{quotable, shell_quote};
 
 use crate::facts::{CurrentPass, Facts, Server};
@@ -12,6 +12,8 @@ use crate::findings::{Draft, call, finding, remedy_on};
 use crate::instances::{Placed, has_activity, is_restarting, label};
 use crate::missing_view::may_have_valve;
 use crate::text::Names;
+
+const HALF_OFFLINE_RUNBOOK: &str = "runbooks/night#the-majority-is-lost";
 
 pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, placed: &[Placed<'_>]) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -60,7 +62,7 @@ fn about_server(
         MemberState::Silent
             if server.is_evacuated() && server.is_locked && condition.needs_person && !down.is_empty() =>
         {
-            (Level::Down, format!("{name}: {}.", condition.brief.as_deref().unwrap_or("silent")))
+            (Level::Down, format!("{name}: {}.", condition.brief.as_deref().unwrap_or("unreachable")))
         }
         _ if server.is_locked_after_failure()
             && (!down.is_empty() || server.instances().iter().any(may_be_down)) =>
@@ -71,7 +73,7 @@ fn about_server(
             return Some(locked_and_silent(
                 server,
                 down,
-                "is locked, and has been silent for longer than a reboot takes",
+                "is locked, and has been offline for longer than a reboot takes",
             ));
         }
         _ if server.is_locked || server.is_in_planned_work() => return Some(planned_work(server, down)),
@@ -96,18 +98,40 @@ fn about_server(
         }
         // The leader has not seen the end of the lock yet.
         MemberState::Locked => {
-            let draft = finding(Code::Silent, format!("{name} is silent, and its lock has just ended."));
+            let draft = finding(Code::Silent, format!("{name} is offline, and its lock has just ended."));
             return Some(draft.needing_person_if(condition.needs_person));
         }
         _ if facts.is_late(server) => {
             (Level::Down, format!("Apelora can read the cluster again, and {name} is not back yet."))
         }
         MemberState::NotProvenOff => {
-            (Level::Down, format!("{explanation} {}", Code::NotProvenOff.kind().remedy_for(name.as_str())))
+            let sentence = format!("{explanation} {}", Code::NotProvenOff.kind().remedy_for(name.as_str()));
+            let draft = in_state(condition.state, sentence).with_advice(advise_confirmation(server));
+            return Some(draft.needing_person_if(condition.needs_person));
         }
         _ => (Level::Down, explanation),
     };
     Some(in_state(condition.state, sentence).at(level).needing_person_if(condition.needs_person))
+}
+
+/// Advises a manual confirmation, unless the condition has more to say than why the server is not fenced.
+fn advise_confirmation(server: &Server<'_>) -> Option<Advice> {
+    let (name, condition) = (server.name, &server.condition);
+    let reason: ReasonCode = condition.reason.as_deref()?.parse().ok()?;
+    let cause = condition.cause.as_deref()?;
+    if server.double_run.is_some() || server.instances().iter().any(|instance| instance.needs_person) {
+        return None;
+    }
+    // The headline names the power-off in place of the cause.
+    let cause = server.was_sent_power_off().then(|| format!("{name}: {cause}."));
+    let hint = inspection_hint(reason);
+    let hint = (hint != CHECK_SERVER).then(|| format!("{hint}."));
+    let check = format!("Check that {name} is powered off, then run:");
+    Some(Advice {
+        text: cause.into_iter().chain(hint).chain([check]).collect::<Vec<_>>().join(" "),
+        command: Some(format!("apelora member confirm-off {}", shell_quote(name))),
+        runbook: (reason == ReasonCode::NotMinority).then(|| HALF_OFFLINE_RUNBOOK.to_owned()),
+    })
 }
 
 fn is_recovering(server: &Server<'_>) -> bool {
@@ -142,13 +166,25 @@ fn about_proven_off(
         Some("It is on the network again.")
     } else if needs_person && !is_recovering && server.is_cut_off() {
         Some(
-            "Nothing was switched off. If it has power, it reboots itself within three minutes of reaching the others, \
-             unless a lock or a dry run postpones that; otherwise repair it and switch it on.",
+            "It was not powered off. If it has power, it reboots itself within three minutes of reaching the others, \
+             unless a lock or a dry run postpones that; otherwise repair it and power it on.",
         )
     } else {
         (needs_person && !is_recovering).then_some(Code::ProvenOff.kind().remedy)
     };
-    let draft = in_state(condition.state, explanation.to_owned()).followed_by(advice.map(str::to_owned));
+    // The headline says what has become of the instances, unless a restart has a problem.
+    let is_settled = !is_recovering
+        && condition.reason.is_none()
+        && server.double_run.is_none()
+        && server.instances().iter().all(|own| !own.needs_person || own.plan == PlanKind::Stay);
+    let short = advice.filter(|_| is_settled).map(|advice| Advice {
+        text: format!("{}: {advice}", server.name),
+        command: Some(format!("apelora member show {}", shell_quote(server.name))),
+        runbook: None,
+    });
+    let draft = in_state(condition.state, explanation.to_owned())
+        .followed_by(advice.map(str::to_owned))
+        .with_advice(short);
     draft.at(level).needing_person_if(needs_person)
 }
 
@@ -158,11 +194,11 @@ fn locked_and_silent(server: &Server<'_>, down: &Names, predicate: &str) -> Draf
     if server.condition.may_be_booting {
         return locked_and_booting(server, down, predicate);
     }
-    let or_bar = if server.network_lease.is_some() { " or cutting it off" } else { "" };
+    let or_bar = if server.network_lease.is_some() { " or barring it" } else { "" };
     let example = if server.lacks_bmc() { "" } else { ", as when its BMC reads Off" };
     let sentence = format!(
-        "{name} {predicate}.{} The lock keeps Apelora from switching it off{or_bar}. Its instances still restart elsewhere \
-         if there is another proof{example}. {}",
+        "{name} {predicate}.{} The lock keeps Apelora from powering it off{or_bar}. Its instances still fail over if \
+         it is fenced in another way{example}. {}",
         down_meanwhile(down),
         remedy_under_lock(server)
     );
@@ -194,9 +230,9 @@ fn remedy_under_lock(server: &Server<'_>) -> String {
     let confirm =
         format!("If you see that it is off: `apelora member confirm-off {}`.", shell_quote(server.name));
     if server.status.and_then(|status| status.network_lease.as_ref()).is_some_and(may_have_valve) {
-        format!("{usual} It can then at most be cut off, because {cause}. {confirm}")
+        format!("{usual} Only its network lease can then fence it, because {cause}. {confirm}")
     } else {
-        format!("Ending the lock would not switch it off, because {cause}. Ask who works there. {confirm}")
+        format!("Ending the lock would not power it off, because {cause}. Ask who works there. {confirm}")
     }
 }
 
@@ -214,11 +250,10 @@ fn in_state(state: MemberState, sentence: String) -> Draft {
 fn planned_work(server: &Server<'_>, down: &Names) -> Draft {
     let name = server.name;
     let state = match server.condition.state {
-        _ if server.is_cut_off() => "is cut off",
-        _ if server.is_off() => "is off",
+        _ if server.is_off() => "is fenced",
         MemberState::Evacuated => "is evacuated",
-        _ if server.runs() => "has a power lock, so it would not be switched off",
-        _ => "does not answer",
+        _ if server.runs() => "has a power lock, so it would not be powered off",
+        _ => "is unreachable",
     };
     // The instances of an evacuated server are not expected to be on it.
     let level = if server.is_evacuated() && !server.is_off() && !down.is_empty() {
@@ -227,10 +262,10 @@ fn planned_work(server: &Server<'_>, down: &Names) -> Draft {
         Level::AtRisk
     };
     let sentence = match server.is_locked_after_failure() {
-        true => format!(
-            "{name} has failed and {state}. It is locked for its repair, and no instance waits for it."
-        ),
-        false => format!("{name} is in planned work and {state}.{}", down_meanwhile(down)),
+        true => {
+            format!("{name} has failed and {state}. It is locked for repair, and no instance waits for it.")
+        }
+        false => format!("{name} is in planned maintenance and {state}.{}", down_meanwhile(down)),
     };
     let stopped = Names::from_iter(server.stopped_by_evacuation());
     let stopped =
@@ -252,7 +287,7 @@ fn about_instances(server: &Server<'_>, product: Product, down: &Names) -> Optio
         let names: Names = in_need.iter().map(|instance| label(instance)).collect();
         let (need, example) = (names.pick("needs", "need"), names.pick("", names.first()));
         let colon = names.pick("", ": ");
-        let sentence = format!("{names} {need} you. {example}{colon}{}", first.sentence);
+        let sentence = format!("{names} {need} action. {example}{colon}{}", first.sentence);
         let instance = match first.project.as_str() {
             "default" => shell_quote(&first.name),
             project => format!("{} --project {}", shell_quote(&first.name), shell_quote(project)),
@@ -271,7 +306,7 @@ fn about_instances(server: &Server<'_>, product: Product, down: &Names) -> Optio
         let has_error = server.instances().iter().any(|own| has_activity(own, Activity::Error));
         let sentence = match has_error {
             true => format!(
-                "{down} {} not run on {}. That needs you if it lasts.",
+                "{down} {} not run on {}. Action is required if that lasts.",
                 down.pick("does", "do"),
                 server.name
             ),
@@ -285,8 +320,9 @@ fn about_overdue_work(server: &Server<'_>) -> Option<Draft> {
     let name = server.name;
     server.is_overdue.then(|| {
         let remedy = Code::WorkOverdue.kind().remedy_for(name.as_str());
-        let sentence =
-            format!("The planned work on {name} should be over, and its power is still locked. {remedy}");
+        let sentence = format!(
+            "The planned maintenance on {name} should be over, and its power is still locked. {remedy}"
+        );
         finding(Code::WorkOverdue, sentence).needing_person()
     })
 }

@@ -1,6 +1,6 @@
 //! Builds findings from their rows in the table.
 
-use apelora_api::{Finding, FindingCode, FindingKind, Level, OpenEnum};
+use apelora_api::{Advice, Finding, FindingCode, FindingKind, Level, OpenEnum};
 use apelora_fencing::MemberName;
 use apelora_status::Product;
 
@@ -27,7 +27,18 @@ pub(crate) fn remedy_on(code: FindingCode, product: Product) -> String {
 impl Draft {
     pub(crate) fn new(kind: FindingKind, sentence: String) -> Self {
         let (code, level) = (kind.code.to_owned(), OpenEnum::Known(kind.levels[0]));
-        Self(Finding { code, level, needs_person: false, members: Vec::new(), sentence, command: None }, kind)
+        Self(
+            Finding {
+                code,
+                level,
+                needs_person: false,
+                members: Vec::new(),
+                sentence,
+                command: None,
+                advice: None,
+            },
+            kind,
+        )
     }
 
     pub(crate) fn at(self, level: Level) -> Self {
@@ -59,6 +70,11 @@ impl Draft {
 
     pub(crate) fn with_command(self, command: impl Into<String>) -> Self {
         self.with_any_command(Some(command.into()))
+    }
+
+    /// Sets what is shown below the headline in place of the sentence.
+    pub(crate) fn with_advice(self, advice: Option<Advice>) -> Self {
+        Self(Finding { advice, ..self.0 }, self.1)
     }
 
     pub(crate) fn with_any_command(self, command: Option<String>) -> Self {

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use apelora_api::{
     Activity, Finding, FindingCode as Code, Level, NetworkLease, OpenEnum, ServerStatus, Status, Unarmed,
 };
+use apelora_fencing::ProofKind;
 use apelora_fencing::recovery::RestartStep;
-use apelora_fencing::{ProofKind, ReasonCode};
-use apelora_status::condition::MemberState;
 use apelora_status::document::PlanKind;
 
 use crate::facts::{Facts, Server};
 use crate::instances::{Placed, has_activity, is_restarting, label, step};
 use crate::protection::Causes;
+use crate::server_state::Description;
 use crate::text::{Names, group};
 
 pub(crate) const CANNOT_TELL: &str = "This host cannot tell whether the servers are protected.";
@@ -41,28 +41,16 @@ pub(crate) fn compose(
     for finding in &status.findings {
         let names = Names::from_iter(&finding.members);
         match finding.code.parse() {
-            Ok(Code::ValveClosed) => {
-                sentences.push(format!("{names} {} no network lease.", names.pick("has", "have")));
-            }
+            Ok(Code::ValveClosed) => sentences.push(describe_isolated(&names)),
             Ok(Code::IncusWaits) => sentences.push(format!("Incus waits on {names}.")),
             _ => {}
         }
     }
-    let mut urgent = status.findings.iter().filter(|finding| finding.is_urgent());
-    // "Until you switch it on" asks for a person already.
-    let is_said =
-        !has_cut_off && !outcome.waiting.is_empty() && outcome.stuck.is_empty() && outcome.left_on.is_empty();
-    let calls =
-        urgent.any(|finding| !is_said || finding.members.iter().any(|member| !off.0.contains(member)));
     let is_settled =
         off.0.len() == failed.len() && !has_code(Code::OtherFailure) && outcome.restarting.is_empty();
     match (off.is_empty(), status.protected) {
         _ if !is_settled && !sentences.is_empty() => {}
-        (false, 0) if calls => sentences.push("No other server is protected.".to_owned()),
-        (false, 0) if outcome.awaited.len() < off.0.len() => {
-            sentences.push(format!("Until {}, a second failure needs you.", comeback(&off, has_cut_off)));
-        }
-        (false, 0) => sentences.push("Until then, a second failure needs you.".to_owned()),
+        (false, 0) => sentences.push("No other server is protected.".to_owned()),
         (true, _) if status.level() == Level::Unknown => sentences.push(CANNOT_TELL.to_owned()),
         _ => {
             sentences.push(count_protected(status));
@@ -75,7 +63,7 @@ pub(crate) fn compose(
     let planned: Names =
         facts.members().filter(|server| is_planned(server)).map(|server| server.name).collect();
     if !planned.is_empty() {
-        sentences.push(format!("{planned} {} in planned work.", planned.is()));
+        sentences.push(format!("{planned} {} in planned maintenance.", planned.is()));
         let on_planned =
             placed.iter().filter(|instance| planned.0.iter().any(|name| name == instance.member.as_str()));
         let waits = |instance: &&Placed<'_>| {
@@ -99,11 +87,11 @@ pub(crate) fn compose(
         (&[Code::NotJoined], "Not every server has joined."),
         (
             &[Code::LeaseAgentSilent, Code::OutlivedBar, Code::PeersUnheard, Code::RosterUnusable],
-            "The network lease has a fault.",
+            "The network lease has a problem.",
         ),
         (&[Code::RosterChanging], "The roster is being changed."),
         (&[Code::RosterOutdated], "The network lease has to be enabled again."),
-        (&[Code::NoShutdownLock], "A clean reboot would be switched off."),
+        (&[Code::NoShutdownLock], "A clean reboot would be powered off."),
         (&[Code::BackupFailing], "The daily backup fails."),
         (&[Code::UnreplicatedBackup], "A backup may hold lost commits."),
         (&[Code::CertificateEnds], "A certificate has to be renewed."),
@@ -111,26 +99,41 @@ pub(crate) fn compose(
             &[Code::ConfigurationUnavailable, Code::HostBehind, Code::HostEdited, Code::AgentSilent],
             "The hosts' configurations may differ.",
         ),
-        (&[Code::TargetFailing], "Messages do not reach a target."),
+        (&[Code::TargetFailing], "Notifications are not reaching a target."),
     ] {
         let is_meant = |finding: &Finding| finding.needs_person && codes.iter().any(|it| finding.code == *it);
         sentences.extend(status.findings.iter().any(is_meant).then(|| sentence.to_owned()));
     }
-    if calls {
-        sentences.push("You are needed.".to_owned());
-    } else if status.level() == Level::Protected {
-        sentences.push(all_clear(status).to_owned());
-    }
+    sentences.push(call_to_action(status).to_owned());
     sentences
 }
 
-/// Returns the closing sentence of a status whose level is `protected`.
-pub(crate) fn all_clear(status: &Status) -> &'static str {
-    if status.findings.iter().any(|finding| finding.code == Code::RecentOutage) {
-        "A cluster outage ended recently: check the instances."
-    } else {
-        "Nothing is needed from you."
+/// Returns the sentence that ends every headline, and says whether action is required.
+pub(crate) fn call_to_action(status: &Status) -> &'static str {
+    let is_urgent =
+        |finding: &Finding| finding.is_urgent() || (finding.needs_person && finding.level == Level::Unknown);
+    let has_outage = status.findings.iter().any(|finding| finding.code == Code::RecentOutage);
+    match status.level() {
+        _ if status.findings.iter().any(is_urgent) => "Action required.",
+        Level::Down | Level::Unknown if status.needs_person => "No urgent action required yet.",
+        Level::Down | Level::Unknown => "No action required yet.",
+        _ if status.needs_person => "Action required, but not urgent.",
+        Level::Protected if has_outage => "A cluster outage ended recently: check the instances.",
+        Level::Protected | Level::AtRisk => "No action required.",
     }
+}
+
+/// Says that the network lease has isolated `names`.
+pub(crate) fn describe_isolated(names: &Names) -> String {
+    format!("{names} {} isolated by the network lease.", names.is())
+}
+
+/// Says what has happened to the failed servers. Those with the same state and cause share a sentence.
+pub(crate) fn describe_servers(facts: &Facts<'_>, failed: &[&Server<'_>]) -> Vec<String> {
+    let mut failed = failed.to_vec();
+    failed.sort_by_key(|server| server.condition.state);
+    let groups = group(failed.iter().map(|server| (Description::of(facts, server), server.name)));
+    groups.iter().map(|(description, names)| description.sentence(names)).collect()
 }
 
 pub(crate) fn count_protected(status: &Status) -> String {
@@ -175,92 +178,7 @@ fn needs_bmc(server: &ServerStatus) -> bool {
 
 /// What ends the absence of the servers `off`, as a clause.
 fn comeback(off: &Names, has_cut_off: bool) -> String {
-    if has_cut_off { format!("{off} {} back", off.is()) } else { format!("you switch {off} on") }
-}
-
-/// Says what has happened to the failed servers. Those in the same state share a sentence.
-fn describe_servers(facts: &Facts<'_>, failed: &[&Server<'_>]) -> Vec<String> {
-    let mut failed = failed.to_vec();
-    failed.sort_by_key(|server| server.condition.state);
-    group(failed.iter().map(|server| (predicate(facts, server), server.name)))
-        .iter()
-        .map(|((singular, plural), names)| format!("{names} {}.", names.pick(singular, plural)))
-        .collect()
-}
-
-fn is_left_on(server: &Server<'_>) -> bool {
-    server.condition.reason.as_deref() == Some(ReasonCode::NothingToRestart.as_str())
-}
-
-/// What is said about a failed server, in the singular and in the plural.
-fn predicate(facts: &Facts<'_>, server: &Server<'_>) -> (&'static str, &'static str) {
-    let condition = &server.condition;
-    let is_distrusted = condition.reason.as_deref() == Some(ReasonCode::Distrusted.as_str());
-    let has_lease = server.network_lease.is_some();
-    match condition.state {
-        _ if server.is_cut_off() => ("is cut off", "are cut off"),
-        _ if server.is_off() => ("is off", "are off"),
-        _ if is_left_on(server) => (
-            "is Offline and is left on, since nothing would restart",
-            "are Offline and are left on, since nothing would restart",
-        ),
-        MemberState::NotProvenOff if server.is_barred() || (has_lease && server.lacks_bmc()) => {
-            ("is silent and not proven cut off", "are silent and not proven cut off")
-        }
-        MemberState::NotProvenOff => match server.status.and_then(|status| status.was_sent_power_off) {
-            // Another server's power-off may have hit one whose BMC is distrusted.
-            Some(false) if !is_distrusted => {
-                ("is silent and was not switched off", "are silent and were not switched off")
-            }
-            Some(true) if is_distrusted => (
-                "was sent a power-off, but another server went dark too",
-                "were sent a power-off, but other servers went dark too",
-            ),
-            Some(true) => (
-                "was sent a power-off, but is not proven off",
-                "were sent a power-off, but are not proven off",
-            ),
-            Some(false) | None => ("is silent and not proven off", "are silent and not proven off"),
-        },
-        MemberState::BeingSwitchedOff if server.is_barred() => {
-            ("failed and is being cut off", "failed and are being cut off")
-        }
-        MemberState::BeingSwitchedOff => {
-            ("failed and is being switched off", "failed and are being switched off")
-        }
-        MemberState::Booting => ("may be booting", "may be booting"),
-        MemberState::Unknown => ("is in an unknown state", "are in an unknown state"),
-        _ if server.is_evacuated() => ("is evacuated and silent", "are evacuated and silent"),
-        _ if server.is_locked && condition.may_be_booting => {
-            ("is locked, and may be booting", "are locked, and may be booting")
-        }
-        // The lock counts before the leader has seen it.
-        _ if server.is_locked => ("is silent and locked", "are silent and locked"),
-        state if state == MemberState::Locked || facts.is_late(server) => ("is silent", "are silent"),
-        _ if condition.reason.as_deref() == Some(ReasonCode::StillRuns.as_str()) => {
-            ("is Offline in the cluster, but still runs", "are Offline in the cluster, but still run")
-        }
-        _ if condition.will_be_switched_off
-            && (server.lacks_bmc() || (has_lease && server.has_failed_check())) =>
-        {
-            (
-                "is silent, and will be cut off unless it comes back",
-                "are silent, and will be cut off unless they come back",
-            )
-        }
-        _ if condition.will_be_switched_off && has_lease => (
-            "is silent, and will be switched off or cut off unless it comes back",
-            "are silent, and will be switched off or cut off unless they come back",
-        ),
-        _ if condition.will_be_switched_off => (
-            "is silent, and will be switched off unless it comes back",
-            "are silent, and will be switched off unless they come back",
-        ),
-        _ if has_lease && server.lacks_bmc() => {
-            ("is silent and cannot be cut off", "are silent and cannot be cut off")
-        }
-        _ => ("is silent and cannot be switched off", "are silent and cannot be switched off"),
-    }
+    if has_cut_off { format!("{off} {} back", off.is()) } else { format!("you power on {off}") }
 }
 
 /// The instances that a failure concerns, by what has become of them.
@@ -298,7 +216,7 @@ impl Outcome {
                     outcome.awaited.insert(instance.member.to_string());
                     &mut outcome.waiting
                 }
-                () if server.is_some_and(|server| is_left_on(server)) => &mut outcome.left_on,
+                () if server.is_some_and(|server| server.is_left_on()) => &mut outcome.left_on,
                 () if status.needs_person || instance.is_held_up => &mut outcome.stuck,
                 () if is_restarting(status)
                     || (is_off && status.step.is_none() && status.plan == PlanKind::Restart) =>

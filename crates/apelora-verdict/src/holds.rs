@@ -13,7 +13,7 @@ pub fn verdict_on_holds(facts: &Facts<'_>, holds: HoldSummary) -> Status {
     let mut headline = headline(&holds);
     if matches!(facts.watch, LeaderView::Unknown(_)) {
         "This host cannot tell which nodes are held.".clone_into(&mut headline);
-        let cause = "Its database has no majority, so no hold can be placed or released here.";
+        let cause = "Its database has no quorum, so no hold can be placed or released here.";
         findings.push(call(Code::CannotTell, cause).into());
     }
     findings.extend(overdue(&holds));
@@ -25,6 +25,7 @@ pub fn verdict_on_holds(facts: &Facts<'_>, holds: HoldSummary) -> Status {
         level: findings.first().map_or(OpenEnum::Known(Level::Protected), |worst| worst.level.clone()),
         needs_person: findings.iter().any(|finding| finding.needs_person),
         brief: Brief::default(),
+        summary: None,
         headline,
         protected: 0,
         servers: Vec::new(),

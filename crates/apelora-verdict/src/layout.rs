@@ -54,7 +54,7 @@ pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, placed: &[P
         let members =
             facts.members().map(|it| it.name).filter(|name| tied.iter().any(|it| it.member == *name));
         let sentence = format!(
-            "{names} would not restart elsewhere, because {} does not manage {}.{} {} {advice}",
+            "{names} would not fail over, because {} does not manage {}.{} {} {advice}",
             leading.product.name(),
             nics(tie),
             other_owners(tie, &names),

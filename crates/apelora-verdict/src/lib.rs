@@ -24,8 +24,10 @@ pub mod move_back;
 mod notes;
 mod protection;
 mod quorum;
+mod server_state;
 mod snapshot;
 mod succession;
+mod summary;
 mod text;
 mod upkeep;
 mod valves;
@@ -45,6 +47,8 @@ pub use world_view::WorldView;
 
 use crate::instances::Placed;
 use crate::protection::{Cause, Protection};
+use crate::server_state::Description;
+use crate::text::Names;
 
 /// Returns the verdict on the cluster.
 pub fn verdict(facts: &Facts<'_>) -> Status {
@@ -55,7 +59,6 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
     } else {
         Vec::new()
     };
-    let is_called = closed.iter().any(|finding| finding.needs_person);
     findings.extend(closed);
     let (causes, headline) = match facts.watch.usable() {
         Some(leading) => {
@@ -71,21 +74,20 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
         }
         None => {
             let (headline, finding) = missing_view::describe(facts);
-            let call = if is_called || finding.is_urgent() { " You are needed." } else { "" };
             findings.push(finding);
-            (None, Some(format!("{headline}{call}")))
+            (None, Some(headline))
         }
     };
     findings.extend(hosts::about_configuration(facts));
     findings.extend(notes::about_settings(facts));
     findings.extend(upkeep::findings(facts));
-    findings.extend(notes::about_messages(facts, "this verdict changes"));
+    findings.extend(notes::about_messages(facts, "the status changes"));
     findings.sort_by_key(|finding| (std::cmp::Reverse(finding.level.known()), !finding.needs_person));
     let servers: Vec<_> = facts
         .members()
         .map(|server| {
             let causes = causes.as_ref().and_then(|causes| causes.get(server.name));
-            server_status(server, causes, &placed)
+            server_status(facts, server, causes, &placed)
         })
         .collect();
     let level = findings.iter().filter_map(|finding| finding.level.known()).max().unwrap_or(Level::Protected);
@@ -94,6 +96,7 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
         needs_person: findings.iter().any(|finding| finding.needs_person),
         headline: String::new(),
         brief: Brief::default(),
+        summary: Some(summary::summarize(facts, &placed)),
         protected: servers.iter().filter(|server| server.protected).count(),
         servers,
         findings,
@@ -104,7 +107,10 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
     };
     let outlook = causes.and_then(|causes| headline::count_restarts(&causes, &placed));
     (status.headline, status.brief) = match headline {
-        Some(headline) => (headline.clone(), headline.into()),
+        Some(headline) => {
+            let headline = format!("{headline} {}", headline::call_to_action(&status));
+            (headline.clone(), headline.into())
+        }
         None => {
             let sentences = headline::compose(facts, &placed, &status, outlook.clone());
             let brief = brief::compose(facts, &placed, &status, outlook);
@@ -158,7 +164,7 @@ pub fn instances(facts: &Facts<'_>) -> Instances {
                     format!("{} But {} is not protected: {cause}.", instance.status.sentence, instance.member)
                 }
                 _ if awaits_proof => {
-                    format!("{} But {} must first be proven off.", instance.status.sentence, instance.member)
+                    format!("{} But {} must be fenced first.", instance.status.sentence, instance.member)
                 }
                 _ => tie.map_or_else(|| instance.status.sentence.clone(), layout::instance_sentence),
             },
@@ -169,6 +175,7 @@ pub fn instances(facts: &Facts<'_>) -> Instances {
 
 /// `protection` is `None` if nobody watches the server.
 fn server_status(
+    facts: &Facts<'_>,
     server: &Server<'_>,
     protection: Option<&Protection>,
     placed: &[Placed<'_>],
@@ -179,6 +186,8 @@ fn server_status(
     ServerStatus {
         name: server.name.to_string(),
         state: server.condition.state,
+        shown_state: Some(OpenEnum::Known(server.shown_state())),
+        sentence: Description::of(facts, server).sentence(&Names::from_iter([server.name])),
         protected: causes.is_some_and(<[Cause]>::is_empty),
         protected_by: proofs.copied().map(OpenEnum::Known).collect(),
         network_lease: server.network_lease.clone(),
@@ -187,7 +196,7 @@ fn server_status(
         away: server.away().map(|away| away.names.clone()).unwrap_or_default(),
         stays_away: server.away().map(|away| away.staying.clone()).unwrap_or_default(),
         cause: causes
-            .map_or(Some("it is not watched".to_owned()), |causes| causes.first().map(Cause::summary)),
+            .map_or(Some("it is not monitored".to_owned()), |causes| causes.first().map(Cause::summary)),
         planned_work: server.is_in_planned_work(),
         instances: own().count(),
         immovable: own().filter(|instance| instance.is_immovable()).map(Placed::label).collect(),

@@ -1,6 +1,6 @@
 //! Says why the verdict has no current member list, and what is still known about the valves.
 
-use apelora_api::{Finding, FindingCode as Code, Level, OpenEnum, Unarmed, Valve};
+use apelora_api::{Finding, FindingCode as Code, LeaderState, Level, OpenEnum, Unarmed, Valve};
 use apelora_fencing::ReasonCode;
 use apelora_fencing::wait::Wait;
 use apelora_lease::LEASE;
@@ -12,6 +12,9 @@ use crate::facts::{CurrentPass, Facts, LeaderView, Server};
 use crate::findings::{call, finding, remedy_on};
 use crate::text::Names;
 use crate::valves::SHOW;
+
+const NO_DATABASE_QUORUM: &str =
+    "The database on this host has no quorum, so the state of the servers is unknown.";
 
 /// Returns the headline and the finding of a verdict whose leader has no usable pass.
 pub(crate) fn describe(facts: &Facts<'_>) -> (String, Finding) {
@@ -26,17 +29,25 @@ pub(crate) fn describe(facts: &Facts<'_>) -> (String, Finding) {
         }
         LeaderView::Current(leading) => return unreadable_cluster(facts, leading),
         LeaderView::Changing(text) => (
-            "No server is watched until a worker has taken the lead.",
+            "No server is monitored until a new leader is elected.",
             finding(Code::LeaderChanges, text.clone()).at(Level::Down),
         ),
         LeaderView::Stale(text) => (
-            "Nobody watches the servers, so none is protected.",
-            call(Code::NoLeader, text).followed_by(last_known_valves(facts)),
+            "No worker is monitoring the servers, so none is protected.",
+            call(Code::NoLeader, text)
+                .followed_by(last_known_valves(facts))
+                .with_command("systemctl status apelora-worker"),
         ),
-        LeaderView::Unknown(text) => (
-            "This host cannot tell how the servers are.",
-            finding(Code::CannotTell, text.clone()).needing_person().followed_by(last_known_valves(facts)),
-        ),
+        LeaderView::Unknown(text) => {
+            let draft = finding(Code::CannotTell, text.clone())
+                .needing_person()
+                .followed_by(last_known_valves(facts));
+            if facts.leader_state == LeaderState::Unknown {
+                (NO_DATABASE_QUORUM, draft.with_command("apelora-galera status"))
+            } else {
+                ("The state of the servers is unknown on this host.", draft.with_command("apelora version"))
+            }
+        }
     };
     (headline.to_owned(), draft.into())
 }
@@ -47,16 +58,18 @@ fn unreadable_cluster(facts: &Facts<'_>, leading: &CurrentPass<'_>) -> (String, 
     let closing = members(facts, |lease| {
         (is_silent(lease) && may_have_valve(lease)) || lease.valve == Some(OpenEnum::Known(Valve::Closed))
     });
-    let mut headline = "The cluster does not answer, so no server is protected.".to_owned();
+    let mut headline = "The cluster is unreachable, so no server is protected.".to_owned();
     let mut sentences = Vec::from_iter(describe_agents(&silent, &answering));
     if !closing.is_empty() {
-        headline += &format!(" The instances on {closing} may be cut off.");
+        headline += &format!(" The instances on {closing} may be isolated.");
         sentences.push(valve_rule());
     } else if !silent.is_empty() {
-        sentences
-            .push(format!("{silent} {} released, so no valve closes there.", silent.pick("was", "were")));
+        sentences.push(format!(
+            "{silent} {} released, so no instance is isolated there.",
+            silent.pick("was", "were")
+        ));
     }
-    sentences.push("Nothing is switched off or restarted while the member list cannot be read.".to_owned());
+    sentences.push("Nothing is powered off or restarted while the member list cannot be read.".to_owned());
     sentences.push(remedy_on(Code::ClusterUnreadable, leading.product));
     // Silent agents explain the worker's errors.
     if silent.is_empty() {
@@ -65,14 +78,18 @@ fn unreadable_cluster(facts: &Facts<'_>, leading: &CurrentPass<'_>) -> (String, 
     }
     let draft = finding(Code::ClusterUnreadable, sentences.join(" "))
         .needing_person_if(Wait::MemberList.is_over(time))
-        .with_any_command((!silent.is_empty()).then(|| SHOW.to_owned()));
+        .with_command(if silent.is_empty() {
+            format!("{} cluster list", leading.product.command())
+        } else {
+            SHOW.to_owned()
+        });
     (headline, draft.into())
 }
 
 fn describe_agents(silent: &Names, answering: &Names) -> Option<String> {
     let answers = format!("{answering} {}", answering.pick("answers", "answer"));
     let silence =
-        format!("The lease {} on {silent} {} silent too", silent.pick("agent", "agents"), silent.is());
+        format!("The lease {} on {silent} {} unreachable too", silent.pick("agent", "agents"), silent.is());
     match (silent.is_empty(), answering.is_empty()) {
         (true, true) => None,
         (true, false) => Some(format!("The lease {} on {answers}.", answering.pick("agent", "agents"))),
@@ -88,8 +105,8 @@ fn last_known_valves(facts: &Facts<'_>) -> Option<String> {
     let armed = members(facts, may_have_valve);
     (!armed.is_empty()).then(|| {
         format!(
-            "If the servers' network has failed, the instances on {armed} may be cut off. {} On a server, `{SHOW}` says \
-             which agents answer.",
+            "If the servers' network has failed, the instances on {armed} may be isolated. {} On a server, `{SHOW}` \
+             says which agents answer.",
             valve_rule()
         )
     })
@@ -97,8 +114,8 @@ fn last_known_valves(facts: &Facts<'_>) -> Option<String> {
 
 fn valve_rule() -> String {
     format!(
-        "An armed server that hears too few others closes its valve within {} s, and its instances then send nothing. \
-         The valve opens by itself when the network is back, unless the server is barred.",
+        "An armed server that loses lease quorum isolates itself and its instances within {} s. That ends when the \
+         network is back, unless the server is barred.",
         LEASE.as_secs()
     )
 }

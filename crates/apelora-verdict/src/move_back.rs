@@ -102,8 +102,8 @@ pub enum MoveBackRefusal {
     NoMember(MemberName),
     /// The member is evacuated, or is being evacuated or restored.
     #[error(
-        "the cluster says that {0} is {1}: end the planned work with `apelora member work stop {0} --evacuate`, and \
-         repeat this"
+        "the cluster says that {0} is {1}: end the planned maintenance with `apelora member work stop {0} \
+         --evacuate`, and repeat this"
     )]
     Evacuated(MemberName, String),
     /// The member does not run.
@@ -111,7 +111,7 @@ pub enum MoveBackRefusal {
     NotOnline(MemberName, String),
     /// No worker has seen the member Online since its proof.
     #[error(
-        "{0} still counts as proven off, because no worker has seen it Online yet: check with `apelora member list` that \
+        "{0} still counts as fenced, because no worker has seen it Online yet: check with `apelora member list` that \
          a worker leads, and repeat this"
     )]
     StillProvenOff(MemberName),
@@ -142,7 +142,7 @@ pub enum MoveBackRefusal {
     NoProof(MemberName),
     /// The server has not booted since its proof.
     #[error(
-        "{member} has been up for {} s, and was proven off {} s ago: it may still run old copies of its instances. Reboot \
+        "{member} has been up for {} s, and was fenced {} s ago: it may still run old copies of its instances. Reboot \
          it (see `apelora member work start`), and repeat this",
         uptime.as_secs(),
         proof_age.as_secs()

@@ -53,13 +53,14 @@ pub(crate) fn about_settings(facts: &Facts<'_>) -> Option<Finding> {
 
 pub(crate) fn about_messages(facts: &Facts<'_>, occasion: &str) -> Option<Finding> {
     if !facts.has_targets {
-        let sentence = format!("Apelora sends no message when {occasion}, because it has no target.");
+        let sentence =
+            format!("No notification target is configured, so nobody is notified when {occasion}.");
         let note = finding(Code::NoMessageTarget, sentence);
         return Some(note.with_command("apelora notify add --help").into());
     }
     (!facts.failing_targets.is_empty()).then(|| {
         let sentence = format!(
-            "Messages do not arrive: {}.",
+            "Notifications are not being delivered: {}.",
             quotable(facts.failing_targets.join("; ").trim_end_matches('.'))
         );
         let draft = finding(Code::TargetFailing, sentence).needing_person();
@@ -87,7 +88,7 @@ fn instances_away(server: &Server<'_>, product: Product) -> Option<Draft> {
     let (remedy, command) = match product {
         Product::OldLxd => (format!(" To return one, {}.", return_by_hand(member.as_str())), None),
         _ if server.is_in_maintenance => {
-            (" Nothing can move back while it is in maintenance.".to_owned(), None)
+            (" No failback is possible while it is in maintenance.".to_owned(), None)
         }
         _ => (String::new(), Some(format!("apelora member move-back {}", shell_quote(member)))),
     };
@@ -100,7 +101,7 @@ fn health(server: &Server<'_>) -> Option<Draft> {
     let word = server.status?.health.as_ref()?.known().filter(|health| *health != Health::Ok)?.redfish_name();
     let node = server.node.filter(|_| !server.is_in_maintenance);
     let offer =
-        if node.is_some() { " Look at the BMC's log. If hardware has failed, place a hold." } else { "" };
+        if node.is_some() { " Check the BMC's log. If hardware has failed, place a hold." } else { "" };
     let sentence = format!(
         "The BMC of {} reports the health {word}, so the server is the last choice for restarts.{offer}",
         server.name
@@ -137,7 +138,7 @@ fn gaps(facts: &Facts<'_>, product: Product) -> Vec<Draft> {
             Gap::Uptime => {
                 let sentence = format!(
                     "The uptime of {names} cannot be read, so a reboot goes unnoticed: a shutdown lock lasts its full \
-                     time, and after a recovery you are asked whether instances run twice."
+                     time, and after a failover you must check whether instances run twice."
                 );
                 let command = format!("{client} cluster info {}", shell_quote(names.first()));
                 return Some(finding(Code::UptimeUnreadable, sentence).about(&names).with_command(command));
@@ -152,7 +153,7 @@ fn gaps(facts: &Facts<'_>, product: Product) -> Vec<Draft> {
             }
         };
         let sentence = format!(
-            "{cause}, so swapped entries in the BMC map would go unnoticed, and the wrong server would be switched off."
+            "{cause}, so swapped entries in the BMC map would go unnoticed, and the wrong server would be powered off."
         );
         let note = finding(Code::UuidUnverified, sentence).about(&names);
         Some(note.with_command("apelora bmc check"))
@@ -214,8 +215,8 @@ fn unbound(facts: &Facts<'_>) -> Option<Draft> {
         facts.members().filter(|server| server.node.is_none()).map(|server| server.name).collect();
     (!names.is_empty()).then(|| {
         let sentence = format!(
-            "{names} {} bound to no node, so planned work cannot lock {} power. The worker creates missing nodes, except in \
-             Ironic's database. There, name each node in the BMC map, as \"node\": \"UUID\".",
+            "{names} {} bound to no node, so planned maintenance cannot lock {} power. The worker creates missing \
+             nodes, except in Ironic's database. There, name each node in the BMC map, as \"node\": \"UUID\".",
             names.is(),
             names.pick("its", "their")
         );

@@ -40,7 +40,7 @@ pub(crate) fn causes(facts: &Facts<'_>, layout: &Layout, member: &MemberName, kn
     incus.into_iter().chain(ovn).collect()
 }
 
-fn is_up(facts: &Facts<'_>, member: &MemberName) -> bool {
+pub(crate) fn is_up(facts: &Facts<'_>, member: &MemberName) -> bool {
     facts.members().any(|server| server.name == member && server.is_up())
 }
 

@@ -205,18 +205,21 @@ impl Snapshot {
         self.stored.workers.iter().find(|(holder, _)| *holder == row.holder).map(|(_, report)| report)
     }
 
-    /// Describes the leader and the age of its report.
-    pub fn leader(&self) -> Leader {
-        let has_leader = self.has_leader();
-        let state = if has_leader {
+    const fn leader_state(&self) -> LeaderState {
+        if self.has_leader() {
             LeaderState::Leading
         } else if self.stored.has_majority {
             LeaderState::None
         } else {
             LeaderState::Unknown
-        };
+        }
+    }
+
+    /// Describes the leader and the age of its report.
+    pub fn leader(&self) -> Leader {
+        let has_leader = self.has_leader();
         Leader {
-            state: OpenEnum::Known(state),
+            state: OpenEnum::Known(self.leader_state()),
             holder: self.stored.lease.holder.filter(|_| has_leader).map(|holder| holder.0.to_string()),
             epoch: has_leader.then_some(self.stored.lease.epoch.0),
             lease_expires_in_secs: self.stored.lease.expires_in.map(secs),
@@ -237,8 +240,8 @@ impl Snapshot {
         if !self.stored.has_majority {
             let age = self.pass_age().map_or_else(String::new, |age| format!(" is from {} and", ago(age)));
             return format!(
-                "The database of this host has no majority, so nothing can be changed or switched off from here. What is \
-                 shown{age} may be old: ask a server on another host, or connect this one to the others again."
+                "The database of this host has no quorum, so nothing can be changed or fenced from here. What is \
+                 shown{age} may be outdated: check the status on another host, or reconnect this one to the others."
             );
         }
         let epoch = self.stored.lease.epoch.0;
@@ -246,7 +249,7 @@ impl Snapshot {
             return if has_leader {
                 format!("A worker has taken the lead (epoch {epoch}) and has not reported yet.")
             } else {
-                "No worker has ever led: nothing is watched. Holds need none; a cluster needs `apelora worker`.".to_owned()
+                "No worker has ever led: nothing is monitored. Holds need none; a cluster needs `apelora worker`.".to_owned()
             };
         };
         let report = match report {
@@ -271,20 +274,20 @@ impl Snapshot {
                 "A worker has taken the lead (epoch {epoch}) and has not reported yet; the last pass of {worker} was {age}."
             ),
             (true, false) => format!(
-                "A worker leads (epoch {epoch}), and its last pass was {age}: look at its log. What is shown is old."
+                "A worker leads (epoch {epoch}), and its last pass was {age}: check its log. What is shown is old."
             ),
             (false, true) => format!("No worker leads at the moment; the last pass of {worker} was {age}."),
             (false, false) => format!(
-                "No worker leads, and the last pass was {age}: nothing is watched and what is shown is old. Start \
-                 `apelora worker`, or look at its log."
+                "No worker leads, and the last pass was {age}: nothing is monitored and what is shown is old. Start \
+                 `apelora worker`, or check its log."
             ),
         };
         if report.dry_run {
             // A worker that lacks the setting has only the flag.
             let setting = report.settings.iter().find(|setting| setting.name == DRY_RUN_SETTING);
             sentence.push_str(match setting.is_none_or(|setting| setting.source == ValueSource::Flag) {
-                true => " It runs with --dry-run and switches nothing off.",
-                false => " It is in a dry run and switches nothing off, until `apelora enable`.",
+                true => " It runs with --dry-run and powers nothing off.",
+                false => " It is in a dry run and powers nothing off, until `apelora enable`.",
             });
         }
         if let Some(problem) = self.pass().and_then(|pass| pass.problem.as_ref()) {
@@ -300,6 +303,7 @@ impl Snapshot {
     pub fn facts(&self) -> Facts<'_> {
         Facts {
             watch: self.watch(),
+            leader_state: self.leader_state(),
             is_after_gap: self.stored.outages.has_just_resumed(),
             recent_outage: self.stored.outages.recent_cluster_outage(),
             servers: self.member_names().into_iter().map(|name| self.server(name)).collect(),
@@ -347,6 +351,7 @@ impl Snapshot {
             status: self.verdict(name),
             network_lease: self.network_lease(name),
             proof: self.proof_kind(name),
+            confirmed_by: None,
             is_locked: row.is_some_and(MemberRow::is_locked),
             has_failed: self.stored.outages.has_failed(name),
             double_run: row.and_then(|row| row.double_run.as_ref()),
@@ -433,7 +438,7 @@ mod tests {
         for (age, has_leader, epoch, text) in [
             (35, false, 3, "No worker leads at the moment; the last pass of w1 was 35 s ago."),
             (35, true, 2, "A worker has taken the lead (epoch 3) and has not reported yet"),
-            (35, true, 3, "look at its log"),
+            (35, true, 3, "check its log"),
             (61, false, 3, "Start `apelora worker`"),
         ] {
             let mut snapshot = snapshot(Duration::from_secs(age), Some(0), has_leader, epoch);
@@ -456,12 +461,12 @@ mod tests {
         for (actual, text) in [
             (sentence(3, Some(0), true, 2), "has taken the lead (epoch 3) and has not reported yet"),
             (sentence(3, None, true, 3), "has not judged the cluster yet"),
-            (sentence(31, Some(0), true, 3), "look at its log. What is shown is old"),
+            (sentence(31, Some(0), true, 3), "check its log. What is shown is old"),
             (
                 sentence(3, Some(0), false, 3),
                 "No worker leads at the moment; the last pass of w1 was 3 s ago",
             ),
-            (sentence(200, Some(0), false, 3), "the last pass was 3 min ago: nothing is watched"),
+            (sentence(200, Some(0), false, 3), "the last pass was 3 min ago: nothing is monitored"),
             (sentence(10_000, Some(0), false, 3), "the last pass was 2 h ago"),
             (sentence(1_000_000, Some(0), false, 3), "the last pass was 11 days ago"),
         ] {
@@ -476,7 +481,7 @@ mod tests {
         let leader = snapshot.leader();
         assert!(!leader.current && !snapshot.has_leader());
         assert_eq!(leader.state.known(), Some(LeaderState::Unknown));
-        assert!(leader.sentence.contains("no majority"), "{}", leader.sentence);
+        assert!(leader.sentence.contains("no quorum"), "{}", leader.sentence);
         assert!(leader.sentence.contains("is from 3 s ago"), "{}", leader.sentence);
     }
 

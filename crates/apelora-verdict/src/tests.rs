@@ -10,6 +10,7 @@ mod quorum;
 mod upkeep;
 mod work_safety;
 
+use apelora_api::LeaderState;
 use apelora_fencing::ProofKind;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::stored_rows::DoubleRun;
@@ -61,6 +62,7 @@ fn condition(state: MemberState, needs_person: bool) -> Option<Condition> {
         will_be_switched_off: false,
         may_be_booting: false,
         reason: None,
+        cause: None,
         sentence,
         unlabelled: None,
         brief: None,
@@ -152,8 +154,8 @@ fn assert_shows_remedy(finding: &apelora_api::Finding) {
     let text = format!("{} {}", finding.sentence, finding.command.as_deref().unwrap_or_default());
     let mut commands = code.kind().remedy.split('`').skip(1).step_by(2);
     let special_advice = match code {
-        Code::ProvenOff => "repair it and switch it on",
-        Code::LockedAndSilent if finding.sentence.contains("would not switch it off") => {
+        Code::ProvenOff => "repair it and power it on",
+        Code::LockedAndSilent if finding.sentence.contains("would not power it off") => {
             "apelora member confirm-off"
         }
         Code::UnmanagedNic => "cluster.evacuate=migrate",
@@ -205,6 +207,8 @@ impl Cluster {
         let member = self.member(name);
         (member.listed, member.status.forecast) = (Some("Offline"), None);
         member.status.condition = condition(state, needs_person);
+        let is_fenced = matches!(state, MemberState::ProvenOff | MemberState::RestartingElsewhere);
+        member.proof = is_fenced.then_some(ProofKind::PowerOff);
         member
     }
 
@@ -231,6 +235,7 @@ impl Cluster {
             status: Some(&member.status),
             network_lease: member.status.network_lease.as_ref().map(Into::into),
             proof: member.proof,
+            confirmed_by: None,
             is_locked: member.is_locked,
             double_run: member.double_run.as_ref(),
             has_failed: member.has_failed,
@@ -239,7 +244,13 @@ impl Cluster {
             former_node: member.former_node,
             is_in_maintenance: false,
         });
+        let leader_state = match watch {
+            Some(LeaderView::Unknown(_)) => LeaderState::Unknown,
+            Some(LeaderView::Stale(_) | LeaderView::Changing(_)) => LeaderState::None,
+            Some(LeaderView::Current(_)) | None => LeaderState::Leading,
+        };
         judge(&Facts {
+            leader_state,
             watch: watch.unwrap_or(LeaderView::Current(CurrentPass {
                 worker: self.workers.first(),
                 refuses_certificate: false,
@@ -281,6 +292,15 @@ impl Cluster {
     #[track_caller]
     fn assert(&self, exit_code: u8, needs_person: bool, headline: &str) {
         let status = self.verdict();
+        // Callers may leave out the last sentence, which follows from the other two arguments.
+        let call = match (exit_code, needs_person) {
+            (1, true) => "Action required, but not urgent.",
+            (1, false) => "No action required.",
+            (2 | 3, true) => "Action required.",
+            (2 | 3, false) => "No action required yet.",
+            _ => "",
+        };
+        let headline = if headline.ends_with(call) { headline } else { &format!("{headline} {call}") };
         assert_eq!(
             (status.level().exit_code(), status.needs_person, &*status.headline),
             (exit_code, needs_person, headline)
@@ -291,7 +311,7 @@ impl Cluster {
 #[test]
 fn a_healthy_cluster_is_protected() {
     let cluster = Cluster::new();
-    cluster.assert(0, false, "4 of 4 servers are protected. Nothing is needed from you.");
+    cluster.assert(0, false, "4 of 4 servers are protected. No action required.");
     assert!(cluster.findings().is_empty());
 }
 
@@ -420,7 +440,7 @@ fn workers_whose_bmc_maps_differ_are_named() {
     let mut cluster = Cluster::new();
     let (same, older) = (mapped("ops2", &entries, &NAMES), worker("ops3", "db", 1));
     cluster.workers = vec![mapped("ops", &entries, &NAMES), same, older];
-    cluster.assert(0, false, "4 of 4 servers are protected. Nothing is needed from you.");
+    cluster.assert(0, false, "4 of 4 servers are protected. No action required.");
 
     cluster.workers[1] = mapped("ops2", &[("s1", "a"), ("s2", "x"), ("s3", "c"), ("s5", "e")], &["s1", "s2"]);
     cluster.assert(1, true, "4 of 4 servers are protected. The workers' BMC maps differ.");
@@ -441,7 +461,7 @@ fn an_instance_without_room_is_a_risk_and_one_on_a_local_disk_is_a_note() {
     let stopped = InstanceStatus { activity: Some("stopped".into()), ..staying("old", "s3", "no_target") };
     cluster.member("s3").status.instances =
         vec![staying("cache", "s3", "local_storage"), instance("web", "s3"), stopped];
-    cluster.assert(0, false, "4 of 4 servers are protected. 1 of 2 running instances would restart after a failure. Nothing is needed from you.");
+    cluster.assert(0, false, "4 of 4 servers are protected. 1 of 2 running instances would restart after a failure. No action required.");
     assert_eq!(cluster.verdict().servers[2].immovable, ["cache"]);
     cluster.member("s3").status.instances.push(staying("db1", "s3", "no_room"));
     cluster.assert(
@@ -473,8 +493,8 @@ fn after_a_failure_each_instance_is_named_and_counted_once() {
     cluster.assert(
         2,
         true,
-        "s3 is off. db2 and queue run again. cache and licence are down until you switch s3 on. Until then, a second \
-         failure needs you.",
+        "s3 is fenced (BMC power-off). db2 and queue run again. cache and licence are down until you power on s3. No \
+         other server is protected.",
     );
     let status = cluster.verdict();
     assert_eq!(status.servers.iter().map(|server| server.instances).collect::<Vec<_>>(), [0, 0, 2, 2]);
@@ -486,7 +506,7 @@ fn after_a_failure_each_instance_is_named_and_counted_once() {
     cluster.assert(
         1,
         true,
-        "s3 is off. db2 and queue run again. Until you switch s3 on, a second failure needs you.",
+        "s3 is fenced (BMC power-off). db2 and queue run again. No other server is protected.",
     );
 }
 
@@ -499,10 +519,32 @@ fn a_failure_that_apelora_handles_is_down_and_needs_nobody() {
         ..instance("web", "s3")
     };
     cluster.fail("s3", MemberState::RestartingElsewhere, false).status.instances = vec![web];
-    cluster.assert(2, false, "s3 is off. web is being restarted.");
+    cluster.assert(2, false, "s3 is fenced (BMC power-off). web is being restarted.");
     cluster.member("s3").status.instances[0].step = None;
     cluster.member("s3").status.condition = condition(MemberState::NotProvenOff, true);
-    cluster.assert(2, true, "s3 is silent and was not switched off. web is down. You are needed.");
+    cluster.assert(2, true, "s3 is offline and not fenced. web is down. Action required.");
+}
+
+#[test]
+fn a_server_that_is_not_fenced_has_one_cause_one_command_and_one_runbook() {
+    let mut cluster = Cluster::new();
+    let mut fail = |reason: &str, cause: &str| {
+        let status = &mut cluster.fail("s3", MemberState::NotProvenOff, true).status;
+        status.condition = status.condition.take().map(|it| it.with_reason(reason).with_cause(cause));
+        cluster.verdict()
+    };
+    let status = fail("bmc_unreachable", "its BMC is unreachable");
+    assert_eq!(status.headline, "s3 is offline and not fenced: its BMC is unreachable. Action required.");
+    assert!(status.headline.starts_with(&status.servers[2].sentence));
+    let (finding, advice) = (&status.findings[0], status.findings[0].instructions());
+    assert_eq!(advice.text, "Check that s3 is powered off, then run:");
+    assert_eq!(advice.command.as_deref(), Some("apelora member confirm-off s3"));
+    // A program may run the released field without reading any precondition.
+    assert_eq!(finding.command.as_deref(), Some("apelora member show s3"));
+
+    let finding = fail("not_minority", "half are offline").findings.remove(0);
+    assert!(finding.instructions().text.starts_with("Check network and power first."));
+    assert_eq!(finding.runbook(), Some("runbooks/night#the-majority-is-lost"));
 }
 
 #[test]
@@ -510,15 +552,14 @@ fn a_server_that_is_just_coming_back_wakes_nobody() {
     let mut cluster = Cluster::new();
     let s3 = &mut cluster.fail("s3", MemberState::Silent, true).status;
     (s3.condition.as_mut().unwrap().reason, s3.may_be_returning) = (Some("still_runs".to_owned()), true);
-    cluster.assert(2, false, "s3 is Offline in the cluster, but still runs.");
+    cluster.assert(2, false, "s3 is offline: it still shows signs of life.");
     cluster.member("s3").status.may_be_returning = false;
-    cluster.assert(2, true, "s3 is Offline in the cluster, but still runs. You are needed.");
+    cluster.assert(2, true, "s3 is offline: it still shows signs of life. Action required.");
 }
 
 #[test]
 fn a_reading_that_is_missing_after_an_outage_is_no_obstacle_yet() {
-    for (is_after_gap, headline) in
-        [(true, "s3 is silent."), (false, "s3 is silent and cannot be switched off.")]
+    for (is_after_gap, headline) in [(true, "s3 is offline."), (false, "s3 is offline: it cannot be fenced.")]
     {
         let mut cluster = Cluster { is_after_gap, ..Cluster::new() };
         let s3 = &mut cluster.fail("s3", MemberState::Silent, false).status;
@@ -541,10 +582,14 @@ fn a_locked_server_that_reboots_is_planned_work_until_it_takes_too_long() {
     let s2 = cluster.fail("s2", MemberState::Locked, false);
     s2.is_locked = true;
     s2.status.instances = vec![InstanceStatus { activity: Some("down".into()), ..instance("web", "s2") }];
-    cluster.assert(1, false, "0 of 4 servers are protected. s2 is in planned work. web is down meanwhile.");
-    assert!(cluster.verdict().findings[0].sentence.ends_with("does not answer. web is down meanwhile."));
+    cluster.assert(
+        1,
+        false,
+        "0 of 4 servers are protected. s2 is in planned maintenance. web is down meanwhile.",
+    );
+    assert!(cluster.verdict().findings[0].sentence.ends_with("is unreachable. web is down meanwhile."));
     cluster.member("s2").status.condition = condition(MemberState::Locked, true);
-    cluster.assert(2, true, "s2 is silent and locked. web is down. You are needed.");
+    cluster.assert(2, true, "s2 is offline and locked. web is down. Action required.");
 }
 
 #[test]
@@ -558,7 +603,7 @@ fn an_instance_that_needs_a_person_counts_on_a_running_server_too() {
         (Level::AtRisk, vec!["instances_starting s2".to_owned()])
     );
     cluster.member("s2").status.instances[0].needs_person = true;
-    cluster.assert(2, true, "shop/web is down. 4 of 4 servers are protected. You are needed.");
+    cluster.assert(2, true, "shop/web is down. 4 of 4 servers are protected. Action required.");
 }
 
 #[test]
@@ -601,7 +646,7 @@ fn a_short_gap_in_the_leader_s_view_wakes_nobody() {
     {
         let status = cluster.judge(Some(watch), verdict);
         assert_eq!((status.level(), status.protected, status.needs_person), (Level::Down, 0, needs_person));
-        assert_eq!(status.headline.ends_with("You are needed."), needs_person);
+        assert_eq!(status.headline.ends_with("Action required."), needs_person);
     }
 }
 
@@ -609,7 +654,7 @@ fn a_short_gap_in_the_leader_s_view_wakes_nobody() {
 fn planned_work_on_the_second_worker_s_host_needs_nobody() {
     let mut cluster = Cluster { workers: vec![worker("s1", "db", 1)], ..Cluster::new() };
     cluster.member("s2").is_locked = true;
-    cluster.assert(1, false, "2 of 4 servers are protected. s2 is in planned work.");
+    cluster.assert(1, false, "2 of 4 servers are protected. s2 is in planned maintenance.");
 }
 
 #[test]
@@ -631,7 +676,7 @@ fn notes_leave_the_cluster_protected_and_a_failing_target_does_not() {
     let offer = "apelora node maintenance add s1 --type hardware_failure --reason \"The BMC reports the health Critical\"";
     assert_eq!(cluster.verdict().findings[0].command.as_deref(), Some(offer));
     cluster.failing_targets.push("ntfy at ntfy.example.org: HTTP 403".to_owned());
-    cluster.assert(1, true, "4 of 4 servers are protected. Messages do not reach a target.");
+    cluster.assert(1, true, "4 of 4 servers are protected. Notifications are not reaching a target.");
 }
 
 #[test]
@@ -644,7 +689,7 @@ fn other_peoples_text_cannot_reverse_the_verdict_or_pose_as_a_command() {
     let status = cluster.verdict();
     assert!(status.headline.contains("a'apelora disable' [2J /db is down."), "{}", status.headline);
     let sentences: String = status.findings.iter().map(|finding| finding.sentence.as_str()).collect();
-    assert!(sentences.contains("arrive: a'apelora disable' [2J"), "{sentences}");
+    assert!(sentences.contains("delivered: a'apelora disable' [2J"), "{sentences}");
     assert!(
         !sentences.contains("`apelora disable") && !sentences.contains(['\u{202e}', '\u{1b}']),
         "{sentences}"
@@ -653,7 +698,7 @@ fn other_peoples_text_cannot_reverse_the_verdict_or_pose_as_a_command() {
 
 #[test]
 fn long_lists_are_shortened() {
-    let names = |count| (1..=count).map(|n| format!("i{n}")).collect::<text::Names>().to_string();
+    let names = |count| (1..=count).map(|n| format!("i{n}")).collect::<Names>().to_string();
     assert_eq!(
         [names(1), names(2), names(5), names(40)],
         ["i1", "i1 and i2", "i1, i2, i3, i4 and i5", "i1, i2, i3, i4 and 36 others"]

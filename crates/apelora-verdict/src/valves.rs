@@ -26,7 +26,7 @@ pub(crate) fn closed(facts: &Facts<'_>, placed: &[Placed<'_>]) -> Vec<Finding> {
     };
     let (closed, waiting) = (with(Valve::Closed), with(Valve::HoldsIncus));
     let (has, its) = (closed.pick("has", "have"), closed.pick("its", "their"));
-    let cut_off = format!("{closed} {has} no network lease, so {its} instances run and are cut off.");
+    let cut_off = format!("{closed} {has} no network lease, so {its} instances are running but isolated.");
     let waits = format!(
         "Incus does not start on {waiting}, because too few members answer the agent there. After a rollback of the \
          system disk, run `apelora network-lease enable`."
@@ -148,7 +148,7 @@ fn unheard_peers(facts: &Facts<'_>) -> Option<Draft> {
     (!shown.is_empty()).then(|| {
         let more = if more.is_empty() { String::new() } else { format!("; and {} more", more.len()) };
         let sentence = format!(
-            "The lease agents do not all hear each other: {}{more}. A member that hears too few is cut off.",
+            "The lease agents do not all hear each other: {}{more}. A member that hears too few isolates itself.",
             quotable(&shown.join("; "))
         );
         call(Code::PeersUnheard, &sentence).about(&Names::from_iter(members))
@@ -182,7 +182,7 @@ fn outdated_roster(facts: &Facts<'_>) -> Option<Draft> {
         ));
     } else if !names.is_empty() {
         sentences.push(format!(
-            "A server has joined, left or lost its state since the network lease was switched on, so the lease does not \
+            "A server has joined, left or lost its state since the network lease was enabled, so the lease does not \
              protect {names}."
         ));
     }

@@ -133,9 +133,9 @@ impl PlannedWork<'_> {
             )
         } else if self.member.has_failed() {
             format!(
-                "{name} is UNREACHABLE. A lock does not prevent a restart of its instances: that follows if it is fenced, \
-                 as when its BMC keeps reading Off. Until then they do not start elsewhere. Only `apelora disable` prevents \
-                 restarts."
+                "{name} is UNREACHABLE. A lock does not prevent a restart of its instances: that follows if it is \
+                 fenced, as when its BMC keeps reading Off. Until then they do not start on other servers. Only \
+                 `apelora disable` prevents restarts."
             )
         } else {
             return None;

@@ -64,7 +64,7 @@ fn trouble_on_running_member(
     let seen = entry.sighting.filter(|seen| seen.problem.is_none() && view.proof().is_none())?;
     if seen.state == InstanceState::Error {
         let sentence = format!(
-            "Incus lists it as Error on {member}. Look at its pool, its disks and its log, then stop it by force and \
+            "Incus lists it as Error on {member}. Check its pool, its disks and its log, then stop it by force and \
              start it."
         );
         return Some((sentence, !entry.is_error_new));
@@ -86,7 +86,7 @@ fn trouble_on_running_member(
     let remedy = "Start it, or set its boot.autostart to false.";
     if entry.has_failed_to_start {
         let sentence = format!(
-            "It ran before, and has failed to start or was stopped unnoticed. Look at its log. {remedy}"
+            "It ran before, and has failed to start or was stopped unnoticed. Check its log. {remedy}"
         );
         return Some((sentence, Wait::Instance.is_over(waited)));
     }

@@ -24,7 +24,8 @@ impl Situation<'_> {
     pub(super) fn describe_bar(&self, silent: &str, left: Duration) -> Option<Condition> {
         let bar = self.facts.network_lease.filter(|_| !self.dry_run && !self.facts.unknown_proof)?;
         if bar.is_barred && !bar.has_outlived_lease {
-            let sentence = "being cut off: its boot is barred, and its network lease is running out";
+            let sentence =
+                "being fenced (network lease): its boot is barred, and its network lease is running out";
             return Some(Condition::new(MemberState::BeingSwitchedOff, sentence.to_owned()));
         }
         let is_bmc_refused = self.verdict.findings.iter().any(|it| !it.guard.applies_to_bar() && !it.holds());
@@ -54,14 +55,15 @@ impl Situation<'_> {
         });
         Some(match blocker {
             Some((reason, cause)) if !left.is_zero() || (is_early && is_armed) => {
-                let sentence = format!("{silent}, and it cannot be cut off: {cause}");
-                Condition::new(MemberState::Silent, sentence).with_reason(reason.as_str())
+                let sentence = format!("{silent}, and it cannot be fenced: {cause}");
+                Condition::new(MemberState::Silent, sentence).with_reason(reason.as_str()).with_cause(cause)
             }
             Some((reason, cause)) => {
                 let no_bmc = if is_armed { "" } else { "it has no BMC, and " };
-                let sentence = format!("{silent}: {no_bmc}{cause}. {}", inspection_hint(reason));
+                let cause = format!("{no_bmc}{cause}");
+                let sentence = format!("{silent}: {cause}. {}", inspection_hint(reason));
                 let condition = Condition::new(MemberState::NotProvenOff, sentence).with_needs_person(true);
-                self.with_confirmation(condition).with_reason(reason.as_str())
+                self.with_confirmation(condition).with_reason(reason.as_str()).with_cause(&cause)
             }
             None => {
                 let delay = self.verdict.bar_refusals().find_map(|it| Some((it, transient_reason_text(it)?)));
@@ -73,7 +75,9 @@ impl Situation<'_> {
                     None => {
                         let left =
                             if left.as_secs() == 0 { "a moment".to_owned() } else { format_duration(left) };
-                        let sentence = format!("{silent}; it is cut off in {left} unless it comes back");
+                        let sentence = format!(
+                            "{silent}; it will be fenced by its network lease in {left} unless it comes back"
+                        );
                         Condition {
                             will_be_switched_off: true,
                             ..Condition::new(MemberState::Silent, sentence)

@@ -81,10 +81,10 @@ impl<'a> RestartSummary<'a> {
     pub(super) fn describe(&self, member: &MemberName, is_cut_off: bool) -> String {
         let mut parts = match (self.to_restart, self.cannot_move) {
             (0, 0) if self.ended_since > 0 => Vec::new(),
-            (0, immovable) if self.ended_since > 0 => vec![format!("{immovable} cannot run elsewhere")],
-            (0, 0) => vec!["no instance has to run elsewhere".to_owned()],
-            (0, 1) => vec!["its instance cannot run elsewhere".to_owned()],
-            (0, immovable) => vec![format!("its {immovable} instances cannot run elsewhere")],
+            (0, immovable) if self.ended_since > 0 => vec![format!("{immovable} cannot move")],
+            (0, 0) => vec!["no instance needs a failover".to_owned()],
+            (0, 1) => vec!["its instance cannot move".to_owned()],
+            (0, immovable) => vec![format!("its {immovable} instances cannot move")],
             (_, 0) => vec![self.describe_count()],
             (_, immovable) => vec![self.describe_count(), format!("{immovable} more cannot")],
         };
@@ -110,7 +110,7 @@ impl<'a> RestartSummary<'a> {
         };
         format!(
             "{progress}; {down} down until {member} is {}",
-            if is_cut_off { "back" } else { "switched on" }
+            if is_cut_off { "back" } else { "powered on" }
         )
     }
 
@@ -127,13 +127,15 @@ impl<'a> RestartSummary<'a> {
     fn describe_count(&self) -> String {
         let has_others = self.total > self.to_restart;
         match (self.restarted, self.to_restart) {
-            (1, 1) if has_others => "one instance runs elsewhere".to_owned(),
-            (all, to_restart) if all == to_restart && has_others => format!("{all} instances run elsewhere"),
-            (1, 1) => "its instance runs elsewhere".to_owned(),
+            (1, 1) if has_others => "one instance runs on another server".to_owned(),
+            (all, to_restart) if all == to_restart && has_others => {
+                format!("{all} instances run on other servers")
+            }
+            (1, 1) => "its instance runs on another server".to_owned(),
             (0, 1) => "its instance does not run yet".to_owned(),
             (0, to_restart) => format!("none of its {to_restart} instances runs yet"),
-            (all, to_restart) if all == to_restart => format!("its {all} instances run elsewhere"),
-            (some, to_restart) => format!("{some} of {to_restart} instances run elsewhere"),
+            (all, to_restart) if all == to_restart => format!("its {all} instances run on other servers"),
+            (some, to_restart) => format!("{some} of {to_restart} instances run on other servers"),
         }
     }
 }
@@ -143,7 +145,7 @@ pub(super) fn describe_instances_in_need(instances: &[InstanceStatus]) -> Option
     let mut in_need = instances.iter().filter(|instance| instance.needs_person);
     let (first, others) = (in_need.next()?, in_need.count());
     let needs = if others == 0 { "needs" } else { "need" };
-    Some(format!("{} {needs} you: {}", with_others(&first.name, others), clause(first)))
+    Some(format!("{} {needs} action: {}", with_others(&first.name, others), clause(first)))
 }
 
 fn with_others(first: &str, others: usize) -> String {

@@ -165,7 +165,7 @@ fn assert_no_identifiers(sentence: &str) {
     for word in words.map(|word| word.trim_matches(|c: char| !c.is_alphanumeric())) {
         let is_setting = word.starts_with("APELORA_");
         assert!(is_setting || !word.contains('_'), "{word} in {sentence}");
-        assert!(!["incarnation", "fenced", "verdict"].contains(&word), "{word} in {sentence}");
+        assert!(!["incarnation", "verdict"].contains(&word), "{word} in {sentence}");
     }
 }
 
@@ -185,8 +185,8 @@ fn a_member_that_runs() {
     assert_condition(&case, Healthy, false, "healthy");
     case.check =
         Some(CheckStatus { age_ms: 0, reason: Some("bmc_unreachable".into()), detail: String::new() });
-    let unreachable = "running, but if it fails, it cannot be switched off: its BMC cannot be reached. On the worker's host, \
-                       `apelora bmc check s4` says more";
+    let unreachable = "online, but if it fails, it cannot be powered off: its BMC is unreachable. On the worker's \
+                       host, `apelora bmc check s4` says more";
     assert_condition(&case, Unprotected, true, unreachable);
     case.world.view.healing = Healing::On;
     assert!(case.condition().sentence.contains("`incus config set cluster.healing_threshold=0`"));
@@ -194,7 +194,7 @@ fn a_member_that_runs() {
     assert!(case.condition().sentence.ends_with("then `apelora bmc trust s4`"));
     case.facts().hardware = HardwareMatch::Different;
     case.row.hardware = Some("4c4c4544-0051-3610-8057-b7c04f4e4d32".parse().unwrap());
-    let other = "running, but its BMC belongs to another server (its own hardware UUID is \
+    let other = "online, but its BMC belongs to another server (its own hardware UUID is \
                  4c4c4544-0051-3610-8057-b7c04f4e4d32): correct its entry in the BMC map";
     assert_condition(&case, Unprotected, true, other);
     assert_eq!(case.condition().reason.as_deref(), Some("hardware_mismatch"));
@@ -203,7 +203,7 @@ fn a_member_that_runs() {
         &case,
         Locked,
         false,
-        "running; Apelora does not switch it off: its node has a power lock",
+        "online; Apelora does not power it off: its node has a power lock",
     );
 }
 
@@ -230,7 +230,7 @@ fn an_armed_member_whose_bmc_fails_says_that_its_lease_protects_it() {
 
 #[test]
 fn nobody_is_told_to_switch_on_a_member_that_is_only_cut_off() {
-    for (kind, end) in [(ProofKind::PowerOff, "switched on"), (ProofKind::CutOff, "back")] {
+    for (kind, end) in [(ProofKind::PowerOff, "powered on"), (ProofKind::CutOff, "back")] {
         let mut case = MemberCase::new("Offline").proven(kind).with_instance("db", None, None, "");
         (case.instances[0].plan, case.instances[0].needs_person) = ("stay".into(), true);
         assert!(case.condition().sentence.ends_with(&format!("db is down until s4 is {end}")));
@@ -262,7 +262,7 @@ fn a_member_that_is_silent() {
         &case,
         Silent,
         false,
-        "silent for 12 s; it is switched off in 18 s unless it comes back",
+        "offline for 12 s; it will be fenced by its BMC in 18 s unless it comes back",
     );
     assert!(case.condition().will_be_switched_off);
     case.heartbeat = Some(secs(33));
@@ -270,27 +270,37 @@ fn a_member_that_is_silent() {
         &case,
         Silent,
         false,
-        "silent for 35 s; it is switched off in 18 s unless it comes back",
+        "offline for 35 s; it will be fenced by its BMC in 18 s unless it comes back",
     );
     case.heartbeat = None;
     case.facts().mapped = false;
-    let unmapped = "silent for 12 s, and it cannot be switched off: the BMC map does not name it";
+    let unmapped = "offline for 12 s, and it cannot be fenced: the BMC map does not name it";
     assert_condition(&case, Silent, false, unmapped);
     assert!(!case.condition().will_be_switched_off);
 
     let mut case = MemberCase::new("Offline");
-    assert_condition(&case, BeingSwitchedOff, false, "silent for 4 min; it is being switched off now");
+    assert_condition(
+        &case,
+        BeingSwitchedOff,
+        false,
+        "offline for 4 min; it is being fenced (BMC power-off) now",
+    );
     case.power_off = Some(RecordStatus::Intent);
     case.world.open = Some("s4".into());
-    assert_condition(&case, BeingSwitchedOff, false, "silent for 4 min; it is being switched off now");
+    assert_condition(
+        &case,
+        BeingSwitchedOff,
+        false,
+        "offline for 4 min; it is being fenced (BMC power-off) now",
+    );
     // A retry of the power-off must not change the sentence each time.
     case.failed = Some(ReasonCode::BmcUnreachable);
-    let unreachable = "NOT PROVEN OFF, silent for 4 min: its BMC cannot be reached. Look at the server; if it is off: \
-                       `apelora member confirm-off s4`";
+    let unreachable = "offline and not fenced for 4 min: its BMC is unreachable. Check the server; if it is off: `apelora \
+                       member confirm-off s4`";
     assert_condition(&case, NotProvenOff, true, unreachable);
     let Condition { unlabelled, brief, .. } = case.condition();
-    assert_eq!(format!("NOT PROVEN OFF, {}", unlabelled.unwrap()), unreachable);
-    assert_eq!(brief.unwrap(), "silent for 4 min: its BMC cannot be reached. Look at the server");
+    assert_eq!(unlabelled.unwrap().replacen("offline for ", "offline and not fenced for ", 1), unreachable);
+    assert_eq!(brief.unwrap(), "offline for 4 min: its BMC is unreachable. Check the server");
     (case.power_off, case.world.open) = (None, None);
     assert_condition(&case, NotProvenOff, true, unreachable);
     // The sentence reports why the power-off failed, not merely that one was sent recently.
@@ -298,7 +308,7 @@ fn a_member_that_is_silent() {
     case.failed = Some(ReasonCode::NeverOff);
     assert_eq!(case.condition().reason.as_deref(), Some("never_off"));
     case.power_off = Some(RecordStatus::Sent);
-    let sent = "being switched off: the power-off was sent, and its BMC does not read Off yet";
+    let sent = "being fenced (BMC power-off): the power-off was sent, and its BMC does not read Off yet";
     assert_condition(&case, BeingSwitchedOff, false, sent);
 
     let mut case = MemberCase::new("Offline");
@@ -307,7 +317,7 @@ fn a_member_that_is_silent() {
         &case,
         Silent,
         true,
-        "silent for 4 min; another member is dealt with first; that takes too long. Look at the server and at the worker's log",
+        "offline for 4 min; another member is being fenced first; that takes too long. Check the server and the worker's log",
     );
     case.dry_run = true;
     assert_eq!((case.condition().state, case.condition().reason.as_deref()), (NotProvenOff, Some("dry_run")));
@@ -319,16 +329,19 @@ fn somebody_works_on_it() {
     case.facts().power_locked = true;
     let since = NOW.checked_sub(secs(294 * 60)).unwrap();
     case.lock = Some(PowerLock { set_by: "ada".to_owned(), reason: Some("new disk".to_owned()), since });
-    let locked = "silent for 4 min; Apelora does not switch it off: locked by ada for \"new disk\" since 21:03 UTC; \
-                  the lock prevents no restart elsewhere once it is proven off";
+    let locked = "offline for 4 min; Apelora does not power it off: locked by ada for \"new disk\" since 21:03 UTC; \
+                  the lock does not prevent a failover once it is fenced";
     case = case.with_instance("web", None, Some("s2"), "It would be moved to s2 and started there.");
     assert_condition(&case, MemberState::Locked, false, locked);
-    assert_eq!(case.condition().brief.as_deref(), Some("silent for 4 min"));
+    assert_eq!(case.condition().brief.as_deref(), Some("offline for 4 min"));
     let outdated = Condition::outdated(Some(&case.condition()), Some(secs(50)));
-    assert_eq!(outdated.sentence, format!("not known: nobody has looked for 50 s; before that: {locked}"));
+    assert_eq!(
+        outdated.sentence,
+        format!("unknown: no worker has checked it for 50 s; before that: {locked}")
+    );
     assert_eq!(
         outdated.brief.unwrap(),
-        "not known: nobody has looked for 50 s; before that: silent for 4 min"
+        "unknown: no worker has checked it for 50 s; before that: offline for 4 min"
     );
     case.facts().offline_for = Some(secs(600));
     assert!(case.condition().needs_person, "its instance has been down for longer than a reboot takes");
@@ -338,7 +351,7 @@ fn somebody_works_on_it() {
         Some(PowerLock { set_by: "ada".to_owned(), reason: None, since: NOW.saturating_sub(secs(172_800)) });
     assert!(case.condition().sentence.ends_with("locked by ada for 2 days"));
     case.facts().status = Some(ListedStatus::Moved(EvacuationStatus::Evacuated));
-    let evacuated = "evacuated: its instances were moved away or stopped on purpose; Apelora does not switch it off: locked by ada for 2 days";
+    let evacuated = "evacuated: its instances were moved away or stopped on purpose; Apelora does not power it off: locked by ada for 2 days";
     assert_condition(&case, MemberState::Evacuated, false, evacuated);
 }
 
@@ -347,8 +360,8 @@ fn it_may_be_booting() {
     let mut case = MemberCase::new("Offline");
     case.facts().boot_left = Some(secs(1_020));
     case.row.boot = Boot::Since(secs(180));
-    let boots = "booting, or hanging: its power came back 3 min ago; it is not switched off for 17 min more (until 02:14 \
-                 UTC). If it hangs: `apelora member end-boot s4`";
+    let boots = "possibly booting: its power came back 3 min ago; it is not powered off for 17 min more (until \
+                 02:14 UTC). If it hangs: `apelora member end-boot s4`";
     assert_condition(&case, MemberState::Booting, false, boots);
     case.row.boot = Boot::Awaited;
     let awaited = case.condition().sentence;
@@ -361,7 +374,12 @@ fn it_may_be_booting() {
 fn a_member_that_is_off() {
     use MemberState::{ProvenOff, RestartingElsewhere};
     let off = || MemberCase::new("Offline").proven(ProofKind::PowerOff);
-    assert_condition(&off(), ProvenOff, false, "proven off 40 s ago, no instance has to run elsewhere");
+    assert_condition(
+        &off(),
+        ProvenOff,
+        false,
+        "fenced (BMC power-off) 40 s ago, no instance needs a failover",
+    );
     let both = || {
         off().with_instance("web", Some(RestartStep::Done), Some("s1"), "It runs on s1.").with_instance(
             "db",
@@ -370,13 +388,18 @@ fn a_member_that_is_off() {
             "It runs on s2.",
         )
     };
-    assert_condition(&both(), ProvenOff, false, "proven off 40 s ago, its 2 instances run elsewhere");
+    assert_condition(
+        &both(),
+        ProvenOff,
+        false,
+        "fenced (BMC power-off) 40 s ago, its 2 instances run on other servers",
+    );
     let no_room = "No other member has enough free memory for it.";
     let mut big =
         both().with_instance("big3", Some(RestartStep::Planned), None, &format!("It waits. {no_room}"));
     big.instances[2].waits_because = Some(no_room.to_owned());
-    let waits = "proven off 40 s ago, 2 of 3 instances run elsewhere, big3 waits: no other member has enough free memory \
-                 for it";
+    let waits = "fenced (BMC power-off) 40 s ago, 2 of 3 instances run on other servers, big3 waits: no other member has enough free \
+                 memory for it";
     assert_condition(&big, RestartingElsewhere, true, waits);
     let more = both().with_instance(
         "mail",
@@ -384,7 +407,7 @@ fn a_member_that_is_off() {
         Some("s1"),
         "It is on s1 and is being started.",
     );
-    let on_the_way = "proven off 40 s ago, 2 of 3 instances run elsewhere";
+    let on_the_way = "fenced (BMC power-off) 40 s ago, 2 of 3 instances run on other servers";
     assert_condition(&more, RestartingElsewhere, false, on_the_way);
     let given_up = both().with_instance(
         "mail",
@@ -396,7 +419,7 @@ fn a_member_that_is_off() {
         &given_up,
         ProvenOff,
         true,
-        "proven off 40 s ago, 2 of 3 instances run elsewhere, mail was given up",
+        "fenced (BMC power-off) 40 s ago, 2 of 3 instances run on other servers, mail was given up",
     );
     let mut tied = both().with_instance("disk", None, None, "A volume is on a local pool.");
     tied.instances[2].plan = "stay".into();
@@ -404,12 +427,12 @@ fn a_member_that_is_off() {
         &tied,
         ProvenOff,
         false,
-        "proven off 40 s ago, 2 instances run elsewhere, 1 more cannot",
+        "fenced (BMC power-off) 40 s ago, 2 instances run on other servers, 1 more cannot",
     );
 
     let mut waits = more;
     waits.obstacle = Some(Obstacle::StorageLease);
-    let lease = "proven off 40 s ago, 2 of 3 instances run elsewhere, one waits: its storage lease is not released \
+    let lease = "fenced (BMC power-off) 40 s ago, 2 of 3 instances run on other servers, one waits: its storage lease is not released \
                  yet";
     assert_condition(&waits, ProvenOff, false, lease);
     waits.dry_run = true;
@@ -478,7 +501,7 @@ fn every_obstacle_and_every_proof_has_its_sentence() {
                 MemberCase::new("Offline").proven(kind).with_instance("web", None, Some("s1"), "It moves.");
             case.obstacle = Some(obstacle.clone());
             let condition = case.condition();
-            assert!(condition.sentence.contains(" off "), "{condition:?}");
+            assert!(condition.sentence.starts_with("fenced ("), "{condition:?}");
             assert!(condition.sentence.contains("but its instance waits: "), "{condition:?}");
             assert_eq!(condition.needs_person, obstacle.needs_person());
             assert_eq!(condition.reason.as_deref(), Some(obstacle.as_str()));
@@ -497,20 +520,14 @@ fn every_status_has_its_sentence() {
     case.facts().status = None;
     assert_eq!(case.condition().state, MemberState::NotAMember);
     case.world.view.readable = false;
-    assert_condition(
-        &case,
-        MemberState::Unknown,
-        true,
-        "not known: the cluster's member list cannot be read",
-    );
+    assert_condition(&case, MemberState::Unknown, true, "unknown: the cluster's member list cannot be read");
 }
 
 #[test]
 fn what_is_old_is_not_shown_as_current() {
     let case = MemberCase::new("Offline").condition();
     let old = Condition::outdated(Some(&case), Some(secs(240)));
-    let sentence =
-        "not known: nobody has looked for 4 min; before that: silent for 4 min; it is being switched off now";
+    let sentence = "unknown: no worker has checked it for 4 min; before that: offline for 4 min; it is being fenced (BMC power-off) now";
     assert_eq!((old.state, old.sentence.as_str()), (MemberState::Unknown, sentence));
     for condition in [
         Condition::outdated(None, None),
@@ -537,8 +554,8 @@ fn a_power_off_is_announced_for_a_running_server_only_if_nothing_else_forbids_it
         let mut case = MemberCase { dry_run, ..MemberCase::new("Offline") };
         case.facts().life = Some(LastSignOfLife { sign: SignOfLife::DaemonAway, age: secs(1) });
         let sentence = case.condition().sentence;
-        assert!(sentence.contains("it is left on for 6 min more"), "{sentence}");
-        assert_eq!(sentence.contains("and then switched off"), !dry_run, "{sentence}");
+        assert!(sentence.contains("it is left powered on for 6 min more"), "{sentence}");
+        assert_eq!(sentence.contains("and then powered off"), !dry_run, "{sentence}");
     }
 }
 
@@ -567,10 +584,7 @@ fn no_countdown_through_an_unreachable_bmc() {
         let reason = Some(ReasonCode::BmcUnreachable.as_str().into());
         case.check = Some(CheckStatus { age_ms: 0, reason, detail: String::new() });
         let condition = case.condition();
-        assert!(
-            condition.sentence.ends_with("cannot be switched off: its BMC cannot be reached"),
-            "{condition:?}"
-        );
+        assert!(condition.sentence.ends_with("cannot be fenced: its BMC is unreachable"), "{condition:?}");
         assert!(!condition.will_be_switched_off);
     }
 }

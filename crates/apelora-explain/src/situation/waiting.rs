@@ -36,12 +36,12 @@ impl Situation<'_> {
         if self.is_flapping() {
             let (failures, time) = (self.absence.recent_failures, format_duration(FLAPPING_TIME));
             let condition = match condition.state {
-                MemberState::Healthy => Condition::new(MemberState::Healthy, "running".to_owned()),
+                MemberState::Healthy => Condition::new(MemberState::Healthy, "online".to_owned()),
                 _ => condition,
             };
             let clause = format!(
-                "it has failed {failures} times in {time}. Look at its network and its power. To take it out of \
-                 service once it is Online: `apelora member work start {} --evacuate --reason flapping`",
+                "it has failed {failures} times in {time}. Check its network and its power. To take it out of service \
+                 once it is Online: `apelora member work start {} --evacuate --reason flapping`",
                 shell_quote(name)
             );
             return condition.with_clause(&clause).with_needs_person(true);
@@ -51,29 +51,29 @@ impl Situation<'_> {
             None => condition,
             Some((Wait::Proof, _)) => {
                 let clause = match condition.state {
-                    _ if self.is_evacuated() => "that takes too long. Look at the server",
+                    _ if self.is_evacuated() => "that takes too long. Check the server",
                     MemberState::Silent if self.facts.late_left().is_some() => {
-                        "it gets more time: a grace period after a new boot, or two minutes if the whole network may have \
-                         failed. Look at the server, its cable and its switch"
+                        "it gets more time: a grace period after a new boot, or two minutes if the whole network may \
+                         have failed. Check the server, its cable and its switch"
                     }
                     MemberState::Silent
                         if condition.reason.is_none()
                             && self.facts.offline_for < Some(self.world.fence_after) =>
                     {
                         "the grace period has begun again, as it does whenever the member list fails or a leader \
-                         changes. Look at the other servers and at the worker's log"
+                         changes. Check the other servers and the worker's log"
                     }
                     MemberState::Silent
                         if condition.reason.is_none() && !self.absence.booting_for.is_zero() =>
                     {
-                        "the wait for its boot has ended. Look at the server"
+                        "the wait for its boot has ended. Check the server"
                     }
-                    _ => "that takes too long. Look at the server and at the worker's log",
+                    _ => "that takes too long. Check the server and the worker's log",
                 };
                 condition.with_clause(clause).with_needs_person(true)
             }
             Some((Wait::Restart, _)) => {
-                condition.with_clause("that takes too long. Look at the worker's log").with_needs_person(true)
+                condition.with_clause("that takes too long. Check the worker's log").with_needs_person(true)
             }
             // These sentences have their remedy already.
             Some(_) => condition.with_needs_person(true),

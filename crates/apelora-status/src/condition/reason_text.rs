@@ -11,18 +11,16 @@ pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> 
         R::BadConfiguration => "the worker's settings forbid it (APELORA_BMC_FENCE_AFTER_SECS is too short)",
         R::ViewUnreadable => "the cluster's member list cannot be read",
         R::NotAMember => "the cluster does not list it",
-        R::NotMinority => {
-            "half of the members or more are silent, so this side may be the one that is cut off"
-        }
-        R::PoweredOffRecently => "it was sent a power-off a few minutes ago, but it is not proven off",
+        R::NotMinority => "half or more of the members are offline, so this side may be the isolated one",
+        R::PoweredOffRecently => "it was sent a power-off a few minutes ago, which has not been confirmed",
         R::UnknownProof => {
             "its stored proof is from a newer version of Apelora, and the leading worker does not know that kind"
         }
         R::NotMapped => "the BMC map does not name it",
-        R::MappingInvalid => "the BMC map is invalid, so nothing is switched off",
+        R::MappingInvalid => "the BMC map is invalid, so nothing is powered off",
         R::LabNotAllowed => "its entry in the BMC map is for a lab, which the worker's settings do not allow",
         R::Distrusted | R::AnotherFellSilent => "its BMC may belong to another server and is not trusted",
-        R::OwnHost => "the leading worker runs on it and never switches off its own host",
+        R::OwnHost => "the leading worker runs on it and never powers off its own host",
         R::HardwareMismatch | R::UuidMismatch | R::UuidChanged => "its BMC belongs to another server",
         R::HardwareUnverified => "its hardware could not be compared with the BMC map",
         R::HardwareUnread => "its hardware UUID has not been read, so the BMC map could not be checked",
@@ -33,21 +31,21 @@ pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> 
             "the worker cannot verify the cluster's new certificate, so nothing could restart"
         }
         R::NothingToRestart => {
-            "its instances may still run, and after a power-off none of them could restart elsewhere"
+            "its instances may still run, and after a power-off none of them could fail over"
         }
         R::PasswordChangeRequired => "its BMC demands a new password for the worker's account",
         R::ChassisUnreadable => "its BMC does not show whether the chassis has power",
         R::HttpStatus => "its BMC answers with an error, and may be busy or still starting",
         R::UuidMissing => "its BMC reports no UUID, and may still be starting",
         R::PowerOffDisabled => "its node has `disable_power_off` set",
-        R::NeverOnline => "it was never seen running",
-        R::ViewDisagrees => "no second member confirms that it is silent",
-        R::FailureDomain => "its whole failure domain is silent",
-        R::IncusHealingOn => "the cluster's own healing is on, or its setting cannot be read",
-        R::LeaderChanged => "the worker that was switching it off is gone, and its BMC does not read Off",
-        R::DryRun => "the worker is in a dry run and switches nothing off",
+        R::NeverOnline => "it was never seen online",
+        R::ViewDisagrees => "no second member confirms that it is offline",
+        R::FailureDomain => "its whole failure domain is offline",
+        R::IncusHealingOn => "the cluster's own healing is enabled, or its setting cannot be read",
+        R::LeaderChanged => "the worker that was powering it off is gone, and its BMC does not read Off",
+        R::DryRun => "the worker is in a dry run and powers nothing off",
         R::InternalError => "an internal safety check of Apelora failed",
-        R::BmcUnreachable | R::Deadline => "its BMC cannot be reached",
+        R::BmcUnreachable | R::Deadline => "its BMC is unreachable",
         R::SecretMissing => "the worker does not have the password of its BMC",
         R::Credential | R::IpmiAuth | R::IpmiPrivilege => "its BMC refuses the worker's account",
         R::CipherSuite | R::Tls => "its BMC offers no connection that is secure enough",
@@ -68,14 +66,14 @@ pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> 
         | R::BadJson
         | R::LabCommand => "its BMC gives invalid answers",
         R::PowerStateUnknown | R::PowerFault => "its BMC does not know whether it is on or off",
-        R::ResetNotOffered | R::TargetForeign => "its BMC offers no way to switch it off",
-        R::ResetRejected => "its BMC refused to switch it off",
+        R::ResetNotOffered | R::TargetForeign => "its BMC offers no way to power it off",
+        R::ResetRejected => "its BMC refused to power it off",
         R::NeverOff => "the power-off was sent, and its BMC still does not read Off",
-        R::CameBackOn => "it was off, and something switched it on again",
+        R::CameBackOn => "it was off, and something powered it on again",
         R::ReadbackTimeout => "the power-off was sent, and its BMC has been unreachable since",
         R::OlderProgram => "a worker or a server is too old for the network lease",
         R::NotArmed => "its network lease is not armed",
-        R::OutlivedLease => "it has lived on after the last known renewal of its network lease",
+        R::OutlivedLease => "it was still running after the last known renewal of its network lease",
         R::BarUnconfirmed => "too few members have confirmed that its network lease has ended",
         R::NotOffline
         | R::OfflineTooShort
@@ -105,24 +103,27 @@ pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> 
     })
 }
 
+/// The [`inspection_hint`] of a reason that needs no special check.
+pub const CHECK_SERVER: &str = "Check the server";
+
 /// What a person should check before confirming that the member is off.
 pub const fn inspection_hint(reason: ReasonCode) -> &'static str {
     match reason {
-        ReasonCode::NotMinority | ReasonCode::FailureDomain => "Look at network and power first",
-        ReasonCode::UnknownProof => "Upgrade the worker, or look at the server",
+        ReasonCode::NotMinority | ReasonCode::FailureDomain => "Check network and power first",
+        ReasonCode::UnknownProof => "Upgrade the worker, or check the server",
         _ if reason.is_refused_login() => {
-            "Correct the account (`apelora bmc check` tests it), or look at the server"
+            "Correct the account (`apelora bmc check` tests it), or check the server"
         }
-        _ => "Look at the server",
+        _ => CHECK_SERVER,
     }
 }
 
 /// Returns the text for `reason` if the problem is temporary; otherwise `None`.
 pub const fn transient_reason_text(reason: ReasonCode) -> Option<&'static str> {
     Some(match reason {
-        ReasonCode::AnotherInProgress => "another member is dealt with first",
+        ReasonCode::AnotherInProgress => "another member is being fenced first",
         ReasonCode::HistoryLost => {
-            "the database was restored recently, so nothing is switched off for ten minutes"
+            "the database was restored recently, so nothing is powered off for ten minutes"
         }
         ReasonCode::TargetsUnread => "it is not known yet whether the other servers can take its instances",
         ReasonCode::ResetRejected => "its BMC refused the power-off, which is tried again shortly",
@@ -132,7 +133,7 @@ pub const fn transient_reason_text(reason: ReasonCode) -> Option<&'static str> {
         | ReasonCode::PermitExpired
         | ReasonCode::CommitUnknown
         | ReasonCode::StoreUnreadable
-        | ReasonCode::MappingChanged => "switching it off is tried again in a moment",
+        | ReasonCode::MappingChanged => "the power-off is retried in a moment",
         _ => return None,
     })
 }

@@ -45,9 +45,9 @@ impl ServerDowntime {
             Self { is_found_later: true, .. } => format!("{member} was away for at most {away}{during}."),
             _ => format!("{member} was away for {away}{during}."),
         };
-        let boot = self.booted_at.map(|_| " It booted while nobody was watching.");
+        let boot = self.booted_at.map(|_| " It booted while no worker was monitoring it.");
         let closed = self.valve.map(|valve| format_downtime(valve.until.saturating_sub(valve.from)));
-        let valve = closed.map(|time| format!(" Its valve was closed for at most {time}."));
+        let valve = closed.map(|time| format!(" It was isolated for at most {time}."));
         format!("{absence}{}{}", boot.unwrap_or_default(), valve.unwrap_or_default())
     }
 }
@@ -60,7 +60,7 @@ impl ClusterOutage {
             (None, _) => format!("Apelora has had no answer from the cluster for {time}."),
             (Some(_), true) => format!("Apelora had no answer from the cluster for {time}."),
             (Some(_), false) => {
-                format!("Several servers went down while nobody watched the cluster for {time}.")
+                format!("Several servers went down while no worker monitored the cluster for {time}.")
             }
         }
     }

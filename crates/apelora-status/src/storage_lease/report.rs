@@ -152,7 +152,7 @@ fn distrust_reason(distrust: DistrustReason) -> LeaseReason {
             reason(code, true, "This host has not read the lease recently.").with_remedy(OBSERVER)
         }
         DistrustReason::NoOtherLive => {
-            reason(code, true, "This host sees no other host alive, so it is probably cut off itself.").with_remedy(OBSERVER)
+            reason(code, true, "This host sees no other host alive, so it is probably isolated itself.").with_remedy(OBSERVER)
         }
     }
 }
@@ -264,7 +264,7 @@ impl ReportBuilder<'_> {
     fn unreadable(&self, lockspace: &str) -> LeaseReason {
         if let Some(problem) = self.problems.get(lockspace) {
             let sentence = format!("The lockspace could not be read: {problem}.");
-            return reason(LeaseCode::Unreadable, true, sentence).with_remedy("mend that, and check again");
+            return reason(LeaseCode::Unreadable, true, sentence).with_remedy("fix that, and check again");
         }
         let sentence = "The daemon of this host did not report the lockspace.";
         reason(LeaseCode::Unreadable, true, sentence).with_remedy(

@@ -13,8 +13,8 @@ pub struct ProofText {
     pub evidence: &'static str,
     /// What has proven it off, for the worker's log.
     pub source: &'static str,
-    /// The words of a member's condition, before and after the proof's age.
-    pub condition: (&'static str, &'static str),
+    /// The fencing method, which follows "fenced" in parentheses.
+    pub method: &'static str,
 }
 
 impl ProofText {
@@ -22,22 +22,22 @@ impl ProofText {
     pub const fn of(kind: ProofKind) -> Self {
         match kind {
             ProofKind::PowerOff => {
-                Self { evidence: "its BMC reads Off", source: "its power", condition: ("proven off", "") }
+                Self { evidence: "its BMC reads Off", source: "its BMC", method: "BMC power-off" }
             }
             ProofKind::LeaseDead => Self {
                 evidence: "its storage lease is dead",
                 source: "its storage lease",
-                condition: ("proven off", " by its storage lease"),
+                method: "storage lease",
             },
             ProofKind::Person => Self {
-                evidence: "a person confirmed that it is off",
-                source: "a person's confirmation",
-                condition: ("confirmed off by a person", ""),
+                evidence: "it was confirmed manually to be powered off",
+                source: "a manual confirmation",
+                method: "confirmed manually",
             },
             ProofKind::CutOff => Self {
                 evidence: "its boot is barred, and its network lease has ended",
                 source: "its network lease",
-                condition: ("cut off", " by its network lease"),
+                method: "network lease",
             },
         }
     }
@@ -60,13 +60,13 @@ impl Describe for EvidenceDetail {
             Self::Reported(text) => text.clone(),
             Self::WrongIdentity(error) => error.describe(),
             Self::BarSent(boot) => {
-                format!("a majority holds timed promises to boot {boot}, and is told to bar it")
+                format!("a lease quorum holds timed promises to boot {boot}, and is told to bar it")
             }
             Self::BarConfirmed(left) => {
-                format!("a majority has barred the boot; their promises last {} s more", left.as_secs())
+                format!("a lease quorum has barred the boot; their promises last {} s more", left.as_secs())
             }
             Self::LeaseExpired => {
-                "a majority has barred the boot, and their promises have run out".to_owned()
+                "a lease quorum has barred the boot, and their promises have run out".to_owned()
             }
         }
     }

@@ -15,7 +15,7 @@ impl Describe for Verdict {
         let member = &self.member;
         if self.action == Action::Bar {
             return format!(
-                "The BMC cannot switch {member} off, and every guard holds for a bar of its boot."
+                "The BMC cannot power off {member}, and every guard holds for a bar of its boot."
             );
         }
         let refusals = || self.findings.iter().filter(|f| !f.holds());

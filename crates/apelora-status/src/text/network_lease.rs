@@ -41,15 +41,15 @@ impl UnarmedText for Unarmed {
             Self::OutlivedBar => "it runs without a valve, although the others have barred it",
             Self::AgentJustSilent => "its agent has just stopped answering",
             Self::AgentSilent => "its agent does not answer",
-            Self::Closed => "it has no lease, so its instances are cut off",
+            Self::Closed => "it has no lease, so its instances are isolated",
             Self::RosterChanging => "the roster is being changed",
             Self::OlderProgram => "a worker or a server is too old for the network lease",
             Self::DryRun => "it is released, because Apelora is in a dry run",
-            Self::PowerLocked => "it is released, because it must not be switched off",
+            Self::PowerLocked => "it is released, because it must not be powered off",
             Self::PeersLocked => {
                 "it is released, because too few members would be left without the locked ones"
             }
-            Self::NothingToRestart => "it is released, because none of its instances would restart elsewhere",
+            Self::NothingToRestart => "it is released, because none of its instances would fail over",
             Self::Bypassed => {
                 "it is released, because its instances are not on Ceph, or have devices that send past the valve"
             }

@@ -12,11 +12,11 @@ impl Describe for Obstacle {
     fn describe(&self) -> String {
         match self {
             Self::NotLeading => String::from("this worker has not checked it yet"),
-            Self::NotProven => String::from("it is not proven off, or not any more"),
+            Self::NotProven => String::from("it is not fenced, or no longer fenced"),
             Self::Unreadable => String::from("the member list cannot be read"),
             Self::NotListed => String::from(
                 "the cluster does not list it any more, so its return would go unnoticed; make sure that it cannot \
-                 come back, then start by hand the moved instances that are stopped",
+                 come back, then manually start the moved instances that are stopped",
             ),
             Self::Listed(status) if status.is_alive() => {
                 format!("the cluster reports it as {}", status.as_str())
@@ -26,11 +26,12 @@ impl Describe for Obstacle {
                 status.as_str().escape_debug()
             ),
             Self::NotWatched => String::from(
-                "nobody watched it since it was proven off, and the cluster does not show whether it ran meanwhile; make sure \
-                 that it is off, then confirm that once more",
+                "no worker has monitored it since it was fenced, and the cluster does not show whether it ran \
+                 meanwhile; make sure that it is off, then confirm that once more",
             ),
             Self::Healing(Healing::On) => String::from(
-                "the cluster's own healing is on; switch it off with `incus config set cluster.healing_threshold=0` (LXD: `lxc`)",
+                "the cluster's own healing is enabled; disable it with `incus config set cluster.healing_threshold=0` \
+                 (LXD: `lxc`)",
             ),
             Self::Healing(_) => String::from(
                 "the cluster's healing setting cannot be read; let the worker's certificate read the server's configuration. \
@@ -41,26 +42,26 @@ impl Describe for Obstacle {
                 String::from("its BMC must be read once more, but the BMC map is invalid; correct the map")
             }
             Self::FellSilent(other) => format!(
-                "{other} fell silent when it was switched off: its BMC may switch {other}. Look at both servers"
+                "{other} became unreachable when it was powered off: its BMC may control {other}. Check both servers"
             ),
             Self::MayBeSwapped(other) => format!(
-                "{other} did not answer either and neither has a verified hardware UUID, so the BMC that reads Off may belong \
-                 to {other}. Look at both servers"
+                "{other} did not answer either and neither has a verified hardware UUID, so the BMC that reads Off \
+                 may belong to {other}. Check both servers"
             ),
             Self::NetworkLease => String::from("its network lease has not ended yet"),
             Self::BarUnconfirmed => String::from(
-                "too few members confirm that it is cut off; `apelora network-lease show` says which agents answer",
+                "too few members confirm that it is isolated; `apelora network-lease show` says which agents answer",
             ),
             Self::BypassesValve => String::from(
-                "it is only cut off from the network, which may not stop this instance; switch it off",
+                "it is only isolated from the network, which may not stop this instance; power it off",
             ),
             Self::StorageLease => String::from("its storage lease is not released yet"),
             Self::Answers => String::from(
                 "it answers at its own address: it may be back, so nothing is moved or started; if it should not be \
-                 running, switch it off",
+                 running, power it off",
             ),
             Self::WasAlive => String::from(
-                "it was seen alive after it was proven off and may run its instances; make sure that it is off",
+                "it was seen alive after it was fenced and may run its instances; make sure that it is off",
             ),
         }
     }

@@ -43,22 +43,23 @@ reason_texts! {
         "Set APELORA_BMC_FENCE_AFTER_SECS to 20 or more and restart the worker.";
     ViewUnreadable,
         "The cluster's member list could not be read or contradicts itself.",
-        "Look at the servers' power and network. If the cluster answers there, check APELORA_INCUS_URL. Nothing is decided meanwhile.";
+        "Check the servers' power and network. If the cluster answers there, check APELORA_INCUS_URL. Nothing is decided meanwhile.";
     NotAMember,
         "The cluster does not list this member.",
         "If the server was removed from the cluster, remove it from the BMC map too.";
     NotOffline,
         "The cluster does not report this member as Offline.",
-        "Nothing to do. An evacuated member is never reported Offline or switched off: if it is dead and its BMC does not read Off, confirm it by hand.";
+        "No action required. An evacuated member is never reported Offline or powered off: if it is dead and its BMC \
+         does not read Off, confirm it manually.";
     OfflineTooShort,
         "The member has not been Offline for long enough without interruption.",
         "Wait: the grace period starts when this leader first sees it Offline; any other answer resets it.";
     StillRuns,
         "The member is Offline but still runs: it reaches the cluster's database, or only its daemon is away.",
-        "Look at the cluster's daemon on the member. It may be switched off when the limit has passed; for longer work: `apelora member work start MEMBER --reason TEXT`.";
+        "Check the cluster's daemon on the member. It may be powered off when the limit has passed; for longer work: `apelora member work start MEMBER --reason TEXT`.";
     NotMinority,
-        "Half or more of the members are Offline, so this side may be the one that is cut off.",
-        "Look at the network and the power first. Members whose BMC reads Off are still proven off; others need a person's confirmation.";
+        "Half or more of the members are Offline, so this side may be the isolated one.",
+        "Check the network and the power first. Members whose BMC reads Off are still fenced; others need a manual confirmation.";
     AnotherInProgress,
         "Another member is being fenced.",
         "Wait for its outcome; one at a time.";
@@ -67,21 +68,21 @@ reason_texts! {
         "Wait for its outcome.";
     PoweredOffRecently,
         "A power-off was or may have been sent in the last ten minutes and the member has not been seen Online since.",
-        "Find out why it did not come back or did not go off; confirm it by hand if it is off.";
+        "Find out why it did not come back or did not go off; confirm it manually if it is off.";
     HistoryLost,
         "The database was restored in the last ten minutes, so an earlier power-off may be missing from it.",
-        "Wait for ten minutes after the restore, or confirm the member by hand.";
+        "Wait for ten minutes after the restore, or confirm the member manually.";
     NotLeader,
         "This worker does not hold the leader lease.",
-        "Nothing to do: the leading worker decides.";
+        "No action required: the leading worker decides.";
     LeaseTooShort,
         "The leader lease would expire before a power-off could finish.",
         "If it persists, the database answers too slowly for the lease to be renewed in time.";
     NotMapped,
         "The BMC map does not name this member.",
-        "Add its BMC with `apelora bmc add MEMBER` on the worker's host, or confirm it by hand.";
+        "Add its BMC with `apelora bmc add MEMBER` on the worker's host, or confirm it manually.";
     MappingInvalid,
-        "The whole BMC map is invalid, so nothing is switched off.",
+        "The whole BMC map is invalid, so nothing is powered off.",
         "Correct the entry that the worker's log names; `apelora bmc check` shows it too.";
     LabNotAllowed,
         "The member uses the lab provider, which is not enabled.",
@@ -97,97 +98,101 @@ reason_texts! {
         "Correct this member's entry in the BMC map; `apelora bmc check` prints both UUIDs. Until then nothing is sent to that BMC and its readings are ignored.";
     HardwareUnverified,
         "The member's own hardware UUID could not be compared with the BMC map, and APELORA_BMC_REQUIRE_VERIFIED requires that.",
-        "Give the board a UUID of its own with the vendor's tool. Only if that is impossible and the BMC map is checked by hand, set APELORA_BMC_REQUIRE_VERIFIED=0.";
+        "Give the board a UUID of its own with the vendor's tool. Only if that is impossible and the BMC map is \
+         checked manually, set APELORA_BMC_REQUIRE_VERIFIED=0.";
     HardwareUnread,
         "The member's own hardware UUID has not been read yet, so a wrong entry in the BMC map would go unnoticed.",
-        "Find out why `incus info --resources --target MEMBER` (LXD: `lxc`) fails or takes more than 30 s. If the member is off, confirm it by hand.";
+        "Find out why `incus info --resources --target MEMBER` (LXD: `lxc`) fails or takes more than 30 s. If the \
+         member is off, confirm it manually.";
     Booting,
         "The member may be booting: its power came back without Apelora, or the whole cluster was down.",
         "Wait until it is Online or its boot time has run out. If it hangs: `apelora member end-boot MEMBER --reason TEXT`.";
     PersonConfirmed,
-        "A person has confirmed that this member is off.",
-        "`apelora member show MEMBER` says which of its instances restart elsewhere, or what they are waiting for.";
+        "This member was confirmed manually to be powered off.",
+        "`apelora member show MEMBER` says which of its instances fail over, or what they are waiting for.";
     AlreadyFenced,
-        "The member is already proven off for this failure.",
-        "`apelora member show MEMBER` says which of its instances restart elsewhere, or what they are waiting for.";
+        "The member is already fenced for this failure.",
+        "`apelora member show MEMBER` says which of its instances fail over, or what they are waiting for.";
     UnknownProof,
         "A newer version of Apelora has stored a kind of proof for this member that the worker does not know.",
         "Upgrade this worker, or let a newer one lead. If the server is off: `apelora member confirm-off MEMBER`.";
     PowerLocked,
         "This member's node has a power lock (a maintenance entry that prevents a power-off, but not the restarts after another proof).",
-        "Release the entry if the server may be switched off. The lock of a clean shutdown ends by itself, or with `apelora member end-boot MEMBER --reason TEXT`.";
+        "Release the entry if the server may be powered off. The lock of a clean shutdown ends by itself, or with `apelora member end-boot MEMBER --reason TEXT`.";
     PowerOffDisabled,
         "This member's node has disable_power_off set.",
-        "Clear the field if the server may be switched off; otherwise confirm it by hand once it is off.";
+        "Clear the field if the server may be powered off; otherwise confirm it manually once it is off.";
     NeverOnline,
         "This installation has never seen the member Online.",
-        "If it is off, confirm it by hand.";
+        "If it is off, confirm it manually.";
     ViewDisagrees,
         "The cluster view is not confirmed: a second member disagrees or is missing, or the answering member is not Online itself.",
         "Compare the members' clocks, and see that Incus answers on each. The worker needs a client certificate, or several endpoints in APELORA_INCUS_URL.";
     FailureDomain,
         "All members of this member's failure domain are Offline.",
-        "Look at the domain's power and network first; confirm members that are off by hand.";
+        "Check the domain's power and network first; confirm members that are off manually.";
     NoNewConnection,
         "The worker cannot open a new connection to a running member, so it could not restart any instance.",
-        "Look at the worker's log, at packet filters, and whether `incus config trust list` (LXD: `lxc`) still has the worker's certificate.";
+        "Check the worker's log, packet filters, and whether `incus config trust list` (LXD: `lxc`) still has the worker's certificate.";
     ClusterCertificate,
         "The cluster presents a new certificate that the worker cannot verify, so it could not restart any instance.",
         "On each worker's host, run `apelora setup`, or add a member's /var/lib/incus/cluster.crt (or LXD's) to the file in APELORA_INCUS_SERVER_CERT. No restart is needed.";
     NothingToRestart,
-        "The member's instances may still run, and after a power-off none of them could restart elsewhere.",
-        "Look at the server and its network, and reboot it if it hangs. `apelora member show MEMBER` says why each instance stays; once one can restart, the member is switched off.";
+        "The member's instances may still run, and after a power-off none of them could fail over.",
+        "Check the server and its network, and reboot it if it hangs. `apelora member show MEMBER` says why each instance stays; once one can restart, the member is powered off.";
     TargetsUnread,
         "What the other members can take has not been read lately, so a power-off might restart nothing.",
         "This usually passes within seconds. If it stays, look at the worker's log.";
     IncusHealingOn,
-        "The cluster's own healing is switched on or cannot be read; it restarts instances without a proof.",
+        "The cluster's own healing is enabled or cannot be read; it restarts instances without a proof.",
         "Run `incus config set cluster.healing_threshold=0` (LXD: `lxc`), and let the worker's certificate read the server's configuration. Only if it must stay restricted, attest that healing is off with APELORA_INCUS_HEALING_OFF=1.";
     OlderProgram,
         "A worker or a server does not know the proof cut-off, so the network lease is not used.",
         "Upgrade all hosts and restart their services; `apelora host list` shows the versions.";
     NotArmed,
-        "No majority of the members reports timed promises to this one, so its network lease proves nothing.",
-        "`apelora network-lease show` says which agents answer. If the member is off, confirm it by hand.";
+        "No lease quorum reports timed promises to this one, so its network lease proves nothing.",
+        "`apelora network-lease show` says which agents answer. If the member is off, confirm it manually.";
     OutlivedLease,
-        "The member has lived on after the last known renewal of its network lease, so it may have no valve.",
-        "If it is off, confirm it by hand. Once it is back, see that `apelora-lease.service` runs there.";
+        "The member was still running after the last known renewal of its network lease, so it may have no valve.",
+        "If it is off, confirm it manually. Once it is back, see that `apelora-lease.service` runs there.";
     BarUnconfirmed,
-        "No majority of the members has confirmed the bar and the end of its promises in time.",
-        "It is tried again. `apelora network-lease show` says which agents answer; if the member is off, confirm it by hand.";
+        "No lease quorum has confirmed the bar and the end of its promises in time.",
+        "It is tried again. `apelora network-lease show` says which agents answer; if the member is off, confirm it \
+         manually.";
     NewBoot,
         "The member has booted: its agent has asked its peers for promises.",
         "Wait until it is Online. If it hangs: `apelora member end-boot MEMBER --reason TEXT`.";
     AnotherFellSilent,
-        "Another member fell silent right after this one was switched off: this BMC may control the other server.",
-        "Look at both servers. Correct the BMC map, then `apelora bmc trust MEMBER --reason TEXT` for both; if this one is off, confirm it by hand.";
+        "Another member became unreachable right after this one was powered off: this BMC may control the other server.",
+        "Check both servers. Correct the BMC map, then `apelora bmc trust MEMBER --reason TEXT` for both; if this one is off, confirm it manually.";
     BackOnline,
         "The member was seen Online again.",
-        "Nothing to do. If it flaps, look at its network.";
+        "No action required. If it flaps, look at its network.";
     MappingChanged,
         "The BMC map changed while this power-off was being prepared.",
-        "Nothing to do: it is decided again with the new map.";
+        "No action required: it is decided again with the new map.";
     LeaderChanged,
         "The leader that started this power-off is gone, and the member did not read Off.",
-        "See whether the member is off; confirm it by hand if so.";
+        "See whether the member is off; confirm it manually if so.";
     LeaseLost,
         "The leader lease ended before the power-off could be finished.",
-        "Nothing to do: the next leader takes the record over.";
+        "No action required: the next leader takes the record over.";
     PermitExpired,
         "The power-off was not sent because its permit had expired.",
         "It is tried again. If it repeats, the cluster or the database answers too slowly, or the BMC accepts connections too slowly.";
     CommitUnknown,
         "The database did not confirm a commit, so nothing was sent.",
-        "Nothing to do: it is decided again.";
+        "No action required: it is decided again.";
     StoreUnreadable,
         "The database could not be read.",
         "Check the database; nothing is decided until it answers.";
     SeenOnline,
         "The member was Online when a worker last saw the member list, so it cannot be confirmed off.",
-        "Nothing to do if it runs. If it does not, wait until the cluster reports it Offline; as long as the list cannot be read, nothing could be restarted anyway.";
+        "No action required if it runs. If it does not, wait until the cluster reports it Offline; as long as the \
+         list cannot be read, nothing could be restarted anyway.";
     ReadsOn,
         "The member's BMC reads On, or the member itself answers, so it is not confirmed off.",
-        "Look at the server. Only if you see that it really is off: `apelora member confirm-off MEMBER --although-it-reads-on`.";
+        "Check the server. Only if you see that it really is off: `apelora member confirm-off MEMBER --although-it-reads-on`.";
     DryRun,
         "The worker is in a dry run, so it sent no power-off.",
         "Run `apelora enable`. A worker that was started with --dry-run acts only after a restart without it.";
@@ -196,7 +201,7 @@ reason_texts! {
         "This is a bug in Apelora: report it with the worker's log. Fencing is retried; if the server is off, run `apelora member confirm-off MEMBER`.";
     BmcUnreachable,
         "The BMC could not be reached, so it is not known whether the server has power.",
-        "Check the management network, and look at the server: a BMC often dies with its power. If the server is off but not proven off, confirm it by hand.";
+        "Check the management network, and look at the server: a BMC often dies with its power. If the server is off but not fenced, confirm it manually.";
     SecretMissing,
         "The worker has no usable password for the BMC.",
         "Store it with `apelora bmc add MEMBER` on the worker's host.";
@@ -232,7 +237,7 @@ reason_texts! {
         "Name the system's path in the BMC map.";
     UuidChanged,
         "The system UUID changed between two readings; the request may have reached another server.",
-        "Look at both servers at once, then correct the BMC map.";
+        "Check both servers at once, then correct the BMC map.";
     NoSystem,
         "The BMC lists no system.",
         "Restart the BMC or name the system's path in the BMC map.";
@@ -244,13 +249,14 @@ reason_texts! {
         "Correct the system's path in the BMC map.";
     PowerStateUnknown,
         "The BMC reports a power state that is neither On nor Off.",
-        "The BMC may still be starting, and the worker tries again. Restart the BMC only if this lasts for ten minutes; if the member is off, confirm it by hand.";
+        "The BMC may still be starting, and the worker tries again. Restart the BMC only if this lasts for ten \
+         minutes; if the member is off, confirm it manually.";
     ChassisUnreadable,
         "The BMC's chassis or manager cannot be read, or the chassis is not the server's, so an Off does not show that the power is gone.",
         "The BMC may still be starting, and the worker tries again. If this lasts, set `chassis` in the BMC map to the path of the server's chassis. Only if it has none, set it to `none`.";
     PowerFault,
-        "The BMC reports that it tried to switch the power and failed.",
-        "Look at the server: an Off reading from this BMC proves nothing.";
+        "The BMC reports that it tried to change the power state and failed.",
+        "Check the server: an Off reading from this BMC proves nothing.";
     ResetNotOffered,
         "The BMC does not offer a forced power-off for this system.",
         "Update the BMC's firmware or use the other provider.";
@@ -301,25 +307,26 @@ reason_texts! {
         "Run `limactl list` on the worker's host.";
     ResetRejected,
         "The BMC rejected the power-off, and the member did not read Off.",
-        "It is tried again, with growing pauses. If the BMC keeps refusing, switch the server off by hand.";
+        "It is tried again, with growing pauses. If the BMC keeps refusing, power off the server manually.";
     NeverOff,
         "The power-off was sent, but the member never read Off.",
-        "Look at the server; confirm it by hand if it is off. If it is off while its chassis reads On, set `chassis` in the BMC map to another path. Only if no chassis follows the power, set it to `none`.";
+        "Check the server; confirm it manually if it is off. If it is off while its chassis reads On, set `chassis` in the BMC map to another path. Only if no chassis follows the power, set it to `none`.";
     CameBackOn,
         "The member read Off and then On again.",
-        "Something switches it on: a person, a restore policy, another controller. Look before trying again.";
+        "Something powers it on: an operator, a power restore policy or another controller. Find the cause before you \
+         try again.";
     ReadbackTimeout,
         "The BMC could not be read any more after the power-off was sent.",
-        "See whether the member is off; confirm it by hand if so.";
+        "See whether the member is off; confirm it manually if so.";
     PoweredOff,
-        "The member was switched off and reads Off.",
-        "`apelora member show MEMBER` says which of its instances restart elsewhere, or what they are waiting for.";
+        "The member was powered off and reads Off.",
+        "`apelora member show MEMBER` says which of its instances fail over, or what they are waiting for.";
     AlreadyOff,
         "The member read Off already; the power-off was sent anyway, and it still reads Off.",
-        "`apelora member show MEMBER` says which of its instances restart elsewhere, or what they are waiting for.";
+        "`apelora member show MEMBER` says which of its instances fail over, or what they are waiting for.";
     CutOff,
         "The member's boot is barred and its network lease has ended, so it sends nothing.",
-        "`apelora member show MEMBER` says which of its instances restart elsewhere, or what they are waiting for.";
+        "`apelora member show MEMBER` says which of its instances fail over, or what they are waiting for.";
 }
 
 #[cfg(test)]

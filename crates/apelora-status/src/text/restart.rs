@@ -32,10 +32,14 @@ impl Describe for RestartDetail {
             Self::TargetFailed(member) => {
                 format!("{member}, where it was moved to, failed too; its restart goes on from there")
             }
-            Self::MovedBack(member) => format!("somebody moved it back to {member}; it is left to them"),
-            Self::MovedByOperator(member) => format!("somebody moved it to {member}; it is left to them"),
+            Self::MovedBack(member) => {
+                format!("it was moved back to {member} manually; Apelora leaves it there")
+            }
+            Self::MovedByOperator(member) => {
+                format!("it was moved to {member} manually; Apelora leaves it there")
+            }
             Self::StartsWithoutEffect(starts) => {
-                format!("it was started {starts} times, and did not run afterwards: look at its own log")
+                format!("it was started {starts} times, and did not run afterwards: check its own log")
             }
             Self::StartsFailed(time, problem) => {
                 format!("its starts failed for {}: {}", format_duration(*time), problem.describe())
@@ -57,7 +61,7 @@ impl Describe for RestartDetail {
                     None => String::new(),
                     Some(group) => format!("; see that its volatile.cluster.group is still {group}"),
                 };
-                format!("{member} is not proven off any more; {outcome}{group}")
+                format!("{member} is not fenced any more; {outcome}{group}")
             }
         }
     }
@@ -80,7 +84,7 @@ impl Describe for Problem {
                 format!("It may still run on {member}, which has shown no boot since it was moved away.")
             }
             Self::OldServerNotFenced(member) => {
-                format!("It may still run on {member}, which is neither Online nor proven off.")
+                format!("It may still run on {member}, which is neither Online nor fenced.")
             }
             Self::RunsOnOldServer(member) => format!("it runs on {member}, which may be back"),
             Self::AwaitsPartner(partner) => {
@@ -122,11 +126,11 @@ mod tests {
                 RestartDetail::Runs("s2".into(), Some((2, RestartDetail::Stored("old words".into()).into()))),
                 "runs on s2; starts that failed before: 2, the last one with: old words",
             ),
-            (lost(None, None), "s1 is not proven off any more; it was not moved and starts there by itself"),
+            (lost(None, None), "s1 is not fenced any more; it was not moved and starts there by itself"),
             (
                 lost(Some("s2"), Some("gpu")),
-                "s1 is not proven off any more; it was, or may have been, moved to s2 and may still run on s1: rule \
-                 that out before you start it; see that its volatile.cluster.group is still gpu",
+                "s1 is not fenced any more; it was, or may have been, moved to s2 and may still run on s1: rule that \
+                 out before you start it; see that its volatile.cluster.group is still gpu",
             ),
         ] {
             let loaded = RestartDetail::from_stored(detail.describe());

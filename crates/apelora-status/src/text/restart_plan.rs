@@ -37,8 +37,8 @@ impl StayText for StayReason {
                 "It is stopped on an evacuated server, and stays there until that is restored."
             }
             Self::UnknownSettings => {
-                "Its settings could not be read, so it is unknown whether it may run elsewhere; move and start it \
-                 by hand."
+                "Its settings could not be read, so it is unknown whether it may run on another server; move and \
+                 start it manually."
             }
             Self::NoTarget => "No other member is Online and out of maintenance.",
             Self::BypassesValve => {
@@ -52,7 +52,7 @@ impl StayText for StayReason {
             }
             Self::UnknownPlacementGroup => {
                 "Its placement group cannot be read, so it is unknown where it may run; let the worker's certificate \
-                 view placement groups, and after a failure move and start it by hand."
+                 view placement groups, and after a failure move and start it manually."
             }
             Self::PlacementGroup => {
                 "Its strict placement group allows no other member; add a member, or allow a fallback in advance with \

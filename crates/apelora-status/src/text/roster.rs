@@ -21,7 +21,7 @@ impl ValveText for Valve {
             Self::Closed => "CLOSED",
             Self::Barred => "CLOSED, barred",
             Self::HoldsIncus => "holding Incus back",
-            Self::OpenedByHand => "opened by hand",
+            Self::OpenedByHand => "opened manually",
             Self::NotEnrolled => "not enrolled",
         }
     }
@@ -58,8 +58,8 @@ impl Describe for Cause {
             Self::Recovery(text) => text.clone(),
             Self::Unreachable(name, port) => unreachable_agent(name, *port),
             Self::ReleaseUnconfirmed(name, port) => format!(
-                "{}. Only its own agent can confirm its release, so install the package again if it was removed. If it \
-                 has failed, wait until it is proven off, or use `apelora member confirm-off {name}`",
+                "{}. Only its own agent can confirm its release, so install the package again if it was removed. If \
+                 it has failed, wait until it is fenced, or use `apelora member confirm-off {name}`",
                 unreachable_agent(name, *port)
             ),
             Self::RosterOutdated(name) => format!(
@@ -68,9 +68,9 @@ impl Describe for Cause {
             ),
             Self::Barred(name) => format!("{name} is barred. Reboot it with `reboot -f -n`"),
             Self::BarredAndUnreachable(name) => format!(
-                "{name} is barred. If it has failed, wait until it is proven off, or use `apelora member confirm-off \
-                 {name}`. If it was reinstalled, let it join with `apelora host add {name}`. Otherwise reboot it, or take \
-                 it out with `incus cluster remove`"
+                "{name} is barred. If it has failed, wait until it is fenced, or use `apelora member confirm-off \
+                 {name}`. If it was reinstalled, let it join with `apelora host add {name}`. Otherwise reboot it, or \
+                 take it out with `incus cluster remove`"
             ),
             Self::NotReleased(name, valve) => format!(
                 "{name} is not released, and its valve is: {}. It can release once it hears the others and its disk \
@@ -85,7 +85,8 @@ impl Describe for Cause {
             }
             Self::Hindered(name, hindrance) => format!("{name} cannot arm: {hindrance}"),
             Self::AddressMayBeTaken => {
-                "a member also stays silent if --member-address has given its address to another".to_owned()
+                "a member also does not answer if --member-address has given its address to another"
+                    .to_owned()
             }
         }
     }

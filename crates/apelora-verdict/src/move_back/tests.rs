@@ -210,18 +210,18 @@ fn only_a_member_that_is_in_service_and_has_rebooted_gets_instances() {
     for (actual, expected) in summaries([
         (|s| s.status("s3", "Blocked"), "a Restart from s1"),
         (|s| s.status("s3", "Offline"), "the cluster says that s3 is Offline: wait"),
-        (|s| s.status("s3", "Restoring"), "the cluster says that s3 is Restoring: end the planned work"),
+        (
+            |s| s.status("s3", "Restoring"),
+            "the cluster says that s3 is Restoring: end the planned maintenance",
+        ),
         (|s| s.cluster.statuses.clear(), "the cluster has no member s3"),
-        (|s| s.history.fenced = true, "s3 still counts as proven off"),
+        (|s| s.history.fenced = true, "s3 still counts as fenced"),
         (|s| s.history.maintenance.push("power_lock".into()), "s3 is in maintenance (power_lock)"),
         (|s| s.history.proof_age = None, "no proof of s3 is stored"),
         (|s| (s.cluster.product, s.history.fenced) = (Product::OldLxd, true), "LXD 5.0 reports no uptimes"),
         (|s| s.cluster.uptime = None, "s3 does not report its uptime"),
         (|s| s.cluster.uptime = Some(Duration::from_secs(599)), "a Restart from s1"),
-        (
-            |s| s.cluster.uptime = s.history.proof_age,
-            "s3 has been up for 600 s, and was proven off 600 s ago",
-        ),
+        (|s| s.cluster.uptime = s.history.proof_age, "s3 has been up for 600 s, and was fenced 600 s ago"),
         (|s| (s.cluster.uptime, s.instance("a").location) = (None, "s3".into()), "a back"),
     ]) {
         assert!(actual.starts_with(expected), "{actual}");

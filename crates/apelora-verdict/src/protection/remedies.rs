@@ -112,10 +112,13 @@ impl Cause {
             Self::Away(text) => *text,
             Self::OtherVersion => "the leading worker has another version",
             Self::LeaderChanges => "the workers are choosing a leader",
-            Self::Refused(ReasonCode::NotMinority) => "its failure would leave no majority",
-            Self::Refused(ReasonCode::ViewDisagrees) => "no second member would confirm that it is silent",
+            Self::Refused(ReasonCode::NotMinority) => {
+                "half or more of the servers would be offline after its \
+                 failure, so fencing would be refused"
+            }
+            Self::Refused(ReasonCode::ViewDisagrees) => "no second member would confirm that it is offline",
             Self::Refused(ReasonCode::ViewUnreadable) => "the worker reads the cluster through it alone",
-            Self::Refused(ReasonCode::FailureDomain) => "its whole failure domain would be silent",
+            Self::Refused(ReasonCode::FailureDomain) => "its whole failure domain would be offline",
             Self::Refused(ReasonCode::NeverOnline) => "the worker has only just found it",
             Self::Refused(ReasonCode::MappingInvalid) => "the BMC map is invalid",
             Self::Refused(ReasonCode::PoweredOffRecently) => {
@@ -130,7 +133,7 @@ impl Cause {
             Self::Doubt(Doubt::CheckOverdue) => "its BMC has not been checked for a long time",
             Self::Doubt(Doubt::NotListedYet) => "its restart plan is not up to date yet",
             Self::Doubt(Doubt::InventoryStale) => "its instances or the other members' room cannot be read",
-            Self::Doubt(Doubt::OtherFailure) => "another server's failure is not dealt with yet",
+            Self::Doubt(Doubt::OtherFailure) => "another failover is in progress",
             Self::Doubt(Doubt::MayBeSwapped) => "its BMC could be that of a server that does not answer",
             Self::DryRun => "a worker runs with --dry-run",
             Self::NotEnabled => "Apelora is in a dry run",
@@ -293,13 +296,13 @@ impl Cause {
             Self::SuccessorLacksAgents(_) => person(usual, Some(valves::SHOW.to_owned())),
             Self::LeaderChanges
             | Self::Doubt(Doubt::NotCheckedYet | Doubt::NotListedYet | Doubt::UuidNotReadYet) => passes(),
-            Self::Doubt(Doubt::OtherFailure) => Remedy::None("A second failure now may need you.".to_owned()),
+            Self::Doubt(Doubt::OtherFailure) => Remedy::None("A second failure now may require manual action.".to_owned()),
             Self::Refused(reason) => refusal_remedy(*reason, member, context).unwrap_or_else(passes),
             Self::Doubt(Doubt::CheckOverdue) => {
                 person(usual, Some(format!("apelora bmc check {}", shell_quote(member))))
             }
             Self::Doubt(Doubt::InventoryStale) => {
-                person(&format!("Look at {}. {usual}", context.leading.product.name()), show())
+                person(&format!("Check {}. {usual}", context.leading.product.name()), show())
             }
             Self::Doubt(Doubt::MayBeSwapped) => person(
                 &format!("Neither server reports a hardware UUID of its own. {usual}"),
@@ -309,12 +312,12 @@ impl Cause {
                 "That is right while hosts still have to join; `apelora enable` ends it.".to_owned(),
             ),
             Self::NotEnabled => person(
-                "It switches nothing off and restarts nothing until an administrator enables protection.",
+                "It powers nothing off and restarts nothing until an administrator enables HA.",
                 Some("apelora enable".into()),
             ),
             Self::DryRun => person(
-                "Such a worker switches nothing off, even after `apelora enable`. When `apelora bmc check` passes, start every worker without \
-                 --dry-run.",
+                "Such a worker powers nothing off, even after `apelora enable`. When `apelora bmc check` passes, \
+                 start every worker without --dry-run.",
                 Some("apelora bmc check".into()),
             ),
             Self::OnlyWorker if !context.own_instances.is_empty() && context.away.is_empty() => {
@@ -377,9 +380,9 @@ fn unarmed_remedy(why: Unarmed, remedy: Option<&str>, has_bmc: bool, context: &R
         Unarmed::Arming | Unarmed::NotAsked | Unarmed::Barred | Unarmed::DryRun | Unarmed::PowerLocked => {
             Remedy::None("That passes by itself.".to_owned())
         }
-        Unarmed::AgentJustSilent => Remedy::None("That needs you if it lasts.".to_owned()),
+        Unarmed::AgentJustSilent => Remedy::None("Action is required if that lasts.".to_owned()),
         Unarmed::TooFewPeers if context.is_unsettled() => Remedy::None(WHEN_BACK.to_owned()),
-        Unarmed::PeersLocked => Remedy::None("That ends with their planned work.".to_owned()),
+        Unarmed::PeersLocked => Remedy::None("That ends with their planned maintenance.".to_owned()),
         // A finding about the valves calls the person.
         Unarmed::AgentSilent
         | Unarmed::OutlivedBar
@@ -399,7 +402,7 @@ fn refusal_remedy(reason: ReasonCode, member: &str, context: &RemedyContext<'_>)
     let own_remedy = FindingKind::refusal(reason).remedy_for(member);
     Some(match reason {
         R::NotMinority | R::ViewDisagrees | R::FailureDomain if !away.is_empty() => {
-            Remedy::None(format!("Until {away} {} back, a failure needs you.", away.is()))
+            Remedy::None(format!("Until {away} {} back, a failure requires manual action.", away.is()))
         }
         R::ViewDisagrees if context.has_return => Remedy::None(JUST_BACK.to_owned()),
         R::ViewDisagrees => {
@@ -439,7 +442,9 @@ fn refusal_remedy(reason: ReasonCode, member: &str, context: &RemedyContext<'_>)
             let problem = map.problem.as_deref().unwrap_or("see its log").trim_end_matches('.');
             Remedy::Person(format!("The worker says: {problem}."), Some("apelora bmc check".into()))
         }
-        R::PowerOffDisabled => Remedy::None("A failure needs you, unless that field is cleared.".to_owned()),
+        R::PowerOffDisabled => {
+            Remedy::None("A failure requires manual action, unless that field is cleared.".to_owned())
+        }
         R::NeverOnline | R::PoweredOffRecently => return None,
         R::BmcUnreachable => Remedy::Person("Check its address and the management network.".into(), check()),
         R::HardwareMismatch | R::HardwareUnverified | R::Distrusted => Remedy::Person(own_remedy, check()),

@@ -8,9 +8,9 @@ use super::*;
 const GIB: u64 = 1 << 30;
 
 #[test]
-fn the_title_has_at_most_two_sentences_and_names_no_instance() {
+fn the_title_is_a_complete_summary_and_names_no_instance() {
     let mut cluster = Cluster::new();
-    assert_eq!(cluster.verdict().title(), "4 of 4 servers are protected. Nothing is needed from you.");
+    assert_eq!(cluster.verdict().title(), "4 of 4 servers are protected. No action required.");
     let moved = InstanceStatus { step: Some("done".into()), ..instance("db", "s4") };
     let down = |name| InstanceStatus {
         activity: Some("down".into()),
@@ -20,11 +20,17 @@ fn the_title_has_at_most_two_sentences_and_names_no_instance() {
     cluster.fail("s3", MemberState::ProvenOff, true).status.instances =
         vec![down("cache"), moved, down("licence")];
     let brief = cluster.verdict().brief;
-    assert_eq!((&*brief.title, brief.restarted), ("s3 is off. 2 instances are down.", vec!["db".to_owned()]));
+    assert_eq!(
+        (&*brief.title, brief.restarted),
+        ("s3 is fenced (BMC power-off). 2 instances are down. Action required.", vec!["db".to_owned()])
+    );
     cluster.fail("s2", MemberState::NotProvenOff, true);
-    assert_eq!(cluster.verdict().title(), "s2 is not proven off, and s3 is off. 2 instances are down.");
+    assert_eq!(
+        cluster.verdict().title(),
+        "s2 is offline and not fenced. s3 is fenced (BMC power-off). 2 instances are down. Action required."
+    );
     cluster.fail("s1", MemberState::NotProvenOff, true);
-    assert_eq!(cluster.verdict().title(), "3 servers have failed. 2 instances are down.");
+    assert_eq!(cluster.verdict().title(), "3 servers have failed. 2 instances are down. Action required.");
 }
 
 #[test]
@@ -66,8 +72,10 @@ fn a_long_headline_opens_with_the_title_and_calls_once() {
     s3.proof = Some(ProofKind::CutOff);
     s3.status.instances =
         vec![InstanceStatus { activity: Some("down".into()), ..staying("cache", "s3", "local_storage") }];
-    let details = "cache is down until s3 is back. No other server is protected. You are needed.";
-    assert_eq!(cluster.verdict().opening(), ["s3 is cut off. 1 instance is down.", details]);
+    let title = "s3 is fenced (network lease): it may still have power, and reboots after it reaches the other \
+                 servers. 1 instance is down. Action required.";
+    let details = "cache is down until s3 is back. No other server is protected.";
+    assert_eq!(cluster.verdict().opening(), [title, details]);
 }
 
 #[test]
@@ -165,13 +173,13 @@ fn capacity_begins_with_whether_one_more_failure_would_be_handled() {
     cluster.refuse(&["s3"], "bmc_unreachable");
     assert_eq!(
         answer(&cluster),
-        "s3 is not protected against one more failure. s3 is not protected: its BMC cannot be reached."
+        "s3 is not protected against one more failure. s3 is not protected: its BMC is unreachable."
     );
     cluster.fail("s3", MemberState::ProvenOff, true);
     assert_eq!(
         answer(&cluster),
-        "No server is protected against one more failure. s1, s2 and s4 are not protected. For each, its failure \
-         would leave no majority."
+        "No server is protected against one more failure. s1, s2 and s4 are not protected. For each, half or more of \
+         the servers would be offline after its failure, so fencing would be refused."
     );
     let mut cluster = Cluster::new();
     cluster.workers[0].dry_run = true;

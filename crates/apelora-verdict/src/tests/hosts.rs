@@ -6,7 +6,7 @@ use apelora_sharing::{Head, HostReport, ListedHost, Reported, Role, Shared};
 
 use super::*;
 
-const ALL_WELL: &str = "4 of 4 servers are protected. Nothing is needed from you.";
+const ALL_WELL: &str = "4 of 4 servers are protected. No action required.";
 
 /// s1 to s3 run workers, and the first `joined` servers have joined. All use version 7.
 fn sharing(joined: usize) -> Cluster {
@@ -56,7 +56,7 @@ fn a_member_whose_reboot_would_be_switched_off_is_named() {
 
     let mut cluster = sharing(4);
     cluster.reported("s2").report.lacks_shutdown_unit = true;
-    cluster.assert(1, true, "4 of 4 servers are protected. A clean reboot would be switched off.");
+    cluster.assert(1, true, "4 of 4 servers are protected. A clean reboot would be powered off.");
     assert_eq!(cluster.findings(), ["no_shutdown_lock s2"]);
 }
 

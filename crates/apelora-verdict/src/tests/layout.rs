@@ -35,7 +35,7 @@ fn an_unmanaged_nic_is_a_risk_only_for_its_own_instance() {
     let cluster = tied(|_| {});
     assert_advice(
         &cluster,
-        "web would not restart elsewhere, because Incus does not manage the NIC eth0 on br0. Every server has br0.",
+        "web would not fail over, because Incus does not manage the NIC eth0 on br0. Every server has br0.",
         Some(ON_PROFILE),
     );
     assert_eq!((cluster.verdict().level(), cluster.verdict().protected), (Level::AtRisk, 3));
@@ -126,12 +126,12 @@ fn the_headline_counts_only_the_running_instances_that_would_come_back() {
     let stopped =
         InstanceStatus { activity: Some("stopped".into()), ..staying("old", "s2", "local_storage") };
     cluster.member("s2").status.instances = vec![instance("db", "s2"), stopped];
-    cluster.assert(0, false, "4 of 4 servers are protected. Nothing is needed from you.");
+    cluster.assert(0, false, "4 of 4 servers are protected. No action required.");
 
     let left = InstanceStatus { plan: "move".into(), is_left_stopped: true, ..instance("batch", "s3") };
     cluster.member("s3").status.instances = vec![left, staying("cache", "s3", "local_storage")];
     let outlook = "1 of 3 running instances would restart after a failure.";
-    cluster.assert(0, false, &format!("4 of 4 servers are protected. {outlook} Nothing is needed from you."));
+    cluster.assert(0, false, &format!("4 of 4 servers are protected. {outlook} No action required."));
     assert_eq!(cluster.verdict().brief.outlook.unwrap(), outlook);
 
     cluster.refuse(&["s2"], "not_mapped");

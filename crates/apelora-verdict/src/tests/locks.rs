@@ -17,14 +17,14 @@ fn locked_after_failure(state: MemberState, down: Option<InstanceStatus>) -> Clu
 #[test]
 fn a_lock_does_not_turn_a_failure_into_planned_work() {
     let mut cluster = locked_after_failure(MemberState::Locked, Some(instance("web", "s2")));
-    cluster.assert(2, false, "s2 is silent and locked. web is down.");
+    cluster.assert(2, false, "s2 is offline and locked. web is down.");
     let status = cluster.verdict();
     assert!(!status.servers[1].planned_work);
-    for words in ["still restart elsewhere", "`apelora member work stop s2 --switch-off`"] {
+    for words in ["still fail over", "`apelora member work stop s2 --switch-off`"] {
         assert!(status.findings[0].sentence.contains(words), "{:?}", status.findings);
     }
     cluster.member("s2").status.condition = condition(MemberState::Locked, true);
-    cluster.assert(2, true, "s2 is silent and locked. web is down. You are needed.");
+    cluster.assert(2, true, "s2 is offline and locked. web is down. Action required.");
 }
 
 #[test]
@@ -33,15 +33,15 @@ fn an_instance_that_waits_for_the_repair_stays_down_under_a_lock() {
     cluster.assert(
         2,
         true,
-        "s2 is off. cache is down until you switch s2 on. Until then, a second failure needs you.",
+        "s2 is fenced (BMC power-off). cache is down until you power on s2. No other server is protected.",
     );
 }
 
 #[test]
 fn a_repair_for_which_nothing_waits_calls_nobody() {
     let cluster = locked_after_failure(MemberState::ProvenOff, None);
-    cluster.assert(1, false, "s2 is off. Until you switch s2 on, a second failure needs you.");
-    locked_after_failure(MemberState::Locked, None).assert(1, false, "s2 is silent and locked.");
+    cluster.assert(1, false, "s2 is fenced (BMC power-off). No other server is protected.");
+    locked_after_failure(MemberState::Locked, None).assert(1, false, "s2 is offline and locked.");
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn instances_that_an_evacuation_has_stopped_are_named() {
     cluster.assert(
         1,
         false,
-        "3 of 4 servers are protected. s3 is in planned work. The evacuation has stopped cache.",
+        "3 of 4 servers are protected. s3 is in planned maintenance. The evacuation has stopped cache.",
     );
     assert!(cluster.verdict().findings[0].sentence.ends_with("cache is stopped until it is restored."));
 }
@@ -62,10 +62,10 @@ fn instances_that_an_evacuation_has_stopped_are_named() {
 fn a_lock_and_its_end_count_before_the_leader_has_seen_them() {
     let mut cluster = locked_after_failure(MemberState::Silent, Some(instance("web", "s2")));
     cluster.member("s2").status.condition.as_mut().unwrap().will_be_switched_off = true;
-    cluster.assert(2, false, "s2 is silent and locked. web is down.");
+    cluster.assert(2, false, "s2 is offline and locked. web is down.");
     let s2 = cluster.member("s2");
     (s2.is_locked, s2.status.condition) = (false, condition(MemberState::Locked, false));
-    cluster.assert(2, false, "s2 is silent. web is down.");
+    cluster.assert(2, false, "s2 is offline. web is down.");
     assert_eq!(cluster.findings()[0], "silent s2");
 }
 
@@ -73,7 +73,7 @@ fn a_lock_and_its_end_count_before_the_leader_has_seen_them() {
 fn the_plan_of_a_locked_server_is_no_promise() {
     let cluster = locked_after_failure(MemberState::Locked, Some(instance("web", "s2")));
     let listed = cluster.judge(None, instances).instances;
-    assert_eq!(listed[0].sentence, "It would move. But s2 must first be proven off.");
+    assert_eq!(listed[0].sentence, "It would move. But s2 must be fenced first.");
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn no_power_off_is_advised_through_a_dead_bmc() {
             Some(CheckStatus { age_ms: 0, reason: Some("bmc_unreachable".into()), detail: String::new() });
         s2.network_lease = lease;
         let text = cluster.verdict().findings.remove(0).sentence;
-        assert!(text.contains("its BMC cannot be reached") && text.contains("confirm-off s2"), "{text}");
+        assert!(text.contains("its BMC is unreachable") && text.contains("confirm-off s2"), "{text}");
         assert_eq!(text.contains("--switch-off"), may_be_barred, "{text}");
     }
 }
@@ -103,7 +103,7 @@ fn locked_server_that_boots_is_never_offered_a_power_off() {
         cluster.member("s2").status.condition = booting;
         let status = cluster.judge(None, verdict);
         assert!(
-            status.headline.starts_with("s2 is locked, and may be booting. web is down."),
+            status.headline.starts_with("s2 is offline and locked: it may be booting. web is down."),
             "{}",
             status.headline
         );

@@ -6,7 +6,7 @@ use apelora_status::text::UnarmedText as _;
 
 use super::*;
 
-const ALL_WELL: &str = "4 of 4 servers are protected. Nothing is needed from you.";
+const ALL_WELL: &str = "4 of 4 servers are protected. No action required.";
 
 impl Cluster {
     /// All members are armed. Only those in `with_bmc` have a BMC.
@@ -114,11 +114,7 @@ fn one_way_is_enough_and_the_other_gets_a_finding() {
     let mut cluster = Cluster::armed(&NAMES);
     cluster.disarm("s2", Unarmed::Hindered, Some("released"));
     cluster.lease("s2").clause = "its probe has failed; load nft_meta".to_owned();
-    cluster.assert(
-        0,
-        false,
-        "4 of 4 servers are protected. s2 depends on its BMC. Nothing is needed from you.",
-    );
+    cluster.assert(0, false, "4 of 4 servers are protected. s2 depends on its BMC. No action required.");
     cluster.break_bmc("s1");
     cluster.assert(
         1,
@@ -265,7 +261,7 @@ fn arming_and_the_absence_of_another_member_need_no_person() {
 
 #[test]
 fn what_could_close_all_valves_is_a_risk_even_with_bmcs() {
-    let fault = "4 of 4 servers are protected. The network lease has a fault.";
+    let fault = "4 of 4 servers are protected. The network lease has a problem.";
     let mut cluster = Cluster::armed(&NAMES);
     cluster.lease("s1").unheard = vec!["s2".into(), "s3".into()];
     cluster.assert(1, true, fault);
@@ -307,7 +303,11 @@ fn a_closed_valve_calls_a_person_at_once() {
     cluster.disarm("s1", Unarmed::Closed, Some("closed"));
     cluster.fail("s2", MemberState::Booting, false);
     cluster.disarm("s2", Unarmed::Closed, Some("holds_incus"));
-    cluster.assert(2, true, "s2 may be booting. s1 has no network lease. Incus waits on s2. You are needed.");
+    cluster.assert(
+        2,
+        true,
+        "s2 is possibly booting. s1 is isolated by the network lease. Incus waits on s2. Action required.",
+    );
 
     // Closed valves also silence the cluster.
     let map = MapStatus {
@@ -331,7 +331,7 @@ fn a_closed_valve_calls_a_person_at_once() {
     let status = cluster.judge(Some(blind), verdict);
     let codes: Vec<_> = status.findings.iter().map(|finding| finding.code.as_str()).collect();
     assert_eq!(codes, ["valve_closed", "incus_waits", "cluster_unreadable"]);
-    assert!(status.headline.ends_with("You are needed."), "{}", status.headline);
+    assert!(status.headline.ends_with("Action required."), "{}", status.headline);
 }
 
 #[test]
@@ -342,12 +342,12 @@ fn a_bar_switches_nothing_off() {
     for name in ["s1", "s2", "s4"] {
         cluster.disarm(name, Unarmed::TooFewPeers, Some("released"));
     }
-    cluster.assert(2, false, "s3 failed and is being cut off.");
+    cluster.assert(2, false, "s3 is being fenced (network lease).");
 
     let s3 = cluster.member("s3");
     (s3.status.condition, s3.proof) = (condition(MemberState::ProvenOff, false), Some(ProofKind::CutOff));
-    cluster.assert(1, true, "s3 is cut off. Until s3 is back, a second failure needs you.");
-    assert!(cluster.sentence("proven_off").contains("Nothing was switched off."));
+    cluster.assert(1, true, "s3 is fenced (network lease): it may still have power, and reboots after it reaches the other servers. No other server is protected.");
+    assert!(cluster.sentence("proven_off").contains("It was not powered off."));
     assert!(cluster.verdict().servers[2].cut_off);
 }
 
@@ -364,25 +364,32 @@ fn outage(silent: &[(&str, Option<&str>)]) -> Cluster {
 #[test]
 fn the_call_about_a_silent_cluster_names_the_silent_agents_and_their_valves() {
     let cluster = outage(&[("s2", Some("open")), ("s3", None), ("s4", Some("released"))]);
-    let headline = "The cluster does not answer, so no server is protected. The instances on s2 and s3 may be cut off. \
-                    You are needed.";
+    let headline = "The cluster is unreachable, so no server is protected. The instances on s2 and s3 may be \
+                    isolated. Action required.";
     cluster.assert(2, true, headline);
     let sentence = cluster.sentence("cluster_unreadable");
     assert!(
-        sentence.starts_with("The lease agents on s2, s3 and s4 are silent too, and the one on s1 answers.")
+        sentence
+            .starts_with("The lease agents on s2, s3 and s4 are unreachable too, and the one on s1 answers.")
     );
-    assert!(sentence.contains("closes its valve within 40 s") && !sentence.contains("TLS"), "{sentence}");
+    assert!(
+        sentence.contains("isolates itself and its instances within 40 s") && !sentence.contains("TLS"),
+        "{sentence}"
+    );
 }
 
 #[test]
 fn no_valve_is_said_to_close_on_servers_that_are_released_or_answer() {
     for (cluster, words) in [
-        (outage(&NAMES.map(|name| (name, Some("released")))), "were released, so no valve closes there"),
+        (
+            outage(&NAMES.map(|name| (name, Some("released")))),
+            "were released, so no instance is isolated there",
+        ),
         (outage(&[]), "The worker says: TLS handshake failed."),
     ] {
-        cluster.assert(2, true, "The cluster does not answer, so no server is protected. You are needed.");
+        cluster.assert(2, true, "The cluster is unreachable, so no server is protected. Action required.");
         let sentence = cluster.sentence("cluster_unreadable");
-        assert!(sentence.contains(words) && !sentence.contains("closes its valve"), "{sentence}");
+        assert!(sentence.contains(words) && !sentence.contains("isolates itself"), "{sentence}");
     }
 }
 
@@ -393,8 +400,8 @@ fn without_a_leader_or_a_database_the_last_report_tells_which_valves_may_close()
     for watch in [LeaderView::Stale(String::new()), LeaderView::Unknown(String::new())] {
         let sentence =
             |cluster: &Cluster| cluster.judge(Some(watch.clone()), verdict).findings.remove(0).sentence;
-        assert!(sentence(&cluster).contains("the instances on s1, s2 and s3 may be cut off"));
-        assert!(!sentence(&Cluster::new()).contains("valve"));
+        assert!(sentence(&cluster).contains("the instances on s1, s2 and s3 may be isolated"));
+        assert!(!sentence(&Cluster::new()).contains("isolate"));
     }
 }
 
@@ -415,5 +422,8 @@ fn headline_announces_no_power_off_through_an_unreachable_bmc() {
     let reason = Some("bmc_unreachable".into());
     status.check = Some(apelora_status::document::CheckStatus { age_ms: 0, reason, detail: String::new() });
     let headline = cluster.verdict().headline;
-    assert!(headline.starts_with("s2 is silent, and will be cut off unless it comes back."), "{headline}");
+    assert!(
+        headline.starts_with("s2 is offline: it will be fenced by its network lease unless it comes back."),
+        "{headline}"
+    );
 }

@@ -71,6 +71,40 @@ fn remaining_voters_are_unprotected_until_a_failed_one_is_replaced() {
     }
 }
 
+fn summary_line(status: &Status) -> String {
+    let items = status.summary.as_ref().unwrap().items(status.product);
+    items.iter().map(|item| format!("{}: {}", item.label, item.value)).collect::<Vec<_>>().join(", ")
+}
+
+#[test]
+fn summary_counts_voters_and_not_members() {
+    let mut cluster = with_voters(&["s1", "s2", "s3"], &["s4"]);
+    cluster.set_state("s5", "Offline", MemberState::ProvenOff);
+    assert!(summary_line(&cluster.verdict()).contains("Incus quorum: OK (3/3)"));
+    cluster.set_state("s3", "Offline", MemberState::Silent);
+    let line = summary_line(&cluster.verdict());
+    assert!(line.starts_with("HA: enabled, Leader: ") && line.contains("Incus quorum: OK (2/3)"), "{line}");
+    assert!(line.contains("Servers fenced: 1"), "{line}");
+    cluster.layout.incus_quorum = None;
+    assert!(summary_line(&cluster.verdict()).contains("Incus quorum: unknown"));
+}
+
+#[test]
+fn summary_shows_nothing_outdated() {
+    let cluster = with_voters(&["s1", "s2", "s3"], &[]);
+    let line = |view| summary_line(&cluster.judge(Some(view), verdict));
+    assert_eq!(
+        line(LeaderView::Unknown(String::new())),
+        "HA: unknown, Leader: unknown, Incus quorum: unknown, Database quorum: lost, Servers fenced: unknown, \
+         Instances down: unknown"
+    );
+    let without_leader = line(LeaderView::Stale(String::new()));
+    assert!(
+        without_leader.contains("Leader: none, Incus quorum: unknown, Database quorum: OK"),
+        "{without_leader}"
+    );
+}
+
 #[test]
 fn evacuated_voter_counts_while_it_answers() {
     let mut cluster = with_voters(&["s1", "s2", "s3"], &[]);

@@ -103,6 +103,7 @@ fn alerts_and_panels_give_only_the_advice_of_the_table() {
     #[expect(clippy::disallowed_methods, reason = "a switch for the person who runs the test")]
     let may_write = env::var_os("APELORA_TEST_WRITE").is_some();
     let mut texts = annotations(&read(ALERTS));
+    texts.retain(|text| text.key != "runbook_url");
     texts.extend(panel_texts(&serde_json::from_str(&read(DASHBOARD)).unwrap()));
     for text in texts.iter().filter(|text| text.words != text.expected()) {
         assert!(
