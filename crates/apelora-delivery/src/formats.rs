@@ -6,6 +6,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::hmac;
 use serde_json::{Value, json};
 
+use crate::pagerduty::PagerDuty;
 use crate::text::{self, Markup};
 
 /// The format of a webhook.
@@ -21,19 +22,22 @@ pub(crate) enum Format {
     Signed(hmac::Key),
     /// An empty body.
     Heartbeat,
+    /// Any number of events, each in a request of its own.
+    PagerDuty(PagerDuty),
 }
 
 impl Format {
-    /// Returns the body for `message`, or `None` if it is empty. `now` is in seconds of Unix time.
-    pub(crate) fn body(&self, message: &Message, now: i64) -> Option<Value> {
+    /// Returns the bodies of the requests for `message`. `now` is in seconds of Unix time, and `host` is the sender.
+    pub(crate) fn bodies(&self, message: &Message, now: i64, host: &str) -> Vec<Value> {
         let content = &message.content;
         let parts = |markup| (text::title(message, markup), text::body(message, markup, now, 0));
         let joined = |markup| {
             let title = text::title(message, markup);
             format!("{title}\n{}", text::body(message, markup, now, title.len() + 1))
         };
-        Some(match self {
-            Self::Heartbeat => return None,
+        let body = match self {
+            Self::Heartbeat => return Vec::new(),
+            Self::PagerDuty(target) => return target.events(message, host),
             Self::Ntfy { topic } => {
                 let (title, text) = parts(Markup::Plain);
                 let (priority, tags) = match content.severity {
@@ -80,9 +84,11 @@ impl Format {
                     "link": message.link,
                     "incidents": message.incidents,
                     "incident_link": message.incident_link,
+                    "runbook_link": message.runbook_link(),
                 },
             }),
-        })
+        };
+        vec![body]
     }
 }
 
@@ -116,7 +122,7 @@ mod tests {
     #[test]
     fn the_longest_message_fits_discord() {
         let message = message(&"_".repeat(5_000), &"_".repeat(5_000));
-        let body = Format::Discord.body(&message, message.at).unwrap();
+        let body = &Format::Discord.bodies(&message, message.at, "h")[0];
         assert!((1_790..=1_800).contains(&body["content"].as_str().unwrap().len()));
     }
 }

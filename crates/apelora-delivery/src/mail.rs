@@ -58,7 +58,7 @@ impl MailServer {
         };
         let to: Result<Vec<_>, _> = target.to.iter().map(|to| mailbox(to)).collect();
         let to = to.map_err(invalid("to"))?;
-        let no_recipient = || invalid("to")("mail needs 1 to 20 recipients");
+        let no_recipient = || invalid("to")("email needs 1 to 20 recipients");
         let first = to.first().filter(|_| to.len() <= RECIPIENTS_MAX).ok_or_else(no_recipient)?;
         let from =
             target.from.as_deref().map_or_else(|| Ok(first.clone()), mailbox).map_err(invalid("from"))?;

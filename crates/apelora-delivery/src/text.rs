@@ -9,6 +9,8 @@ use apelora_notify::Message;
 const TEXT_MAX: usize = 1_800;
 /// A message that is sent this many seconds late says when it was written.
 const LATE: i64 = 120;
+/// A longer link is left out.
+const LINK_MAX: usize = 300;
 const ZERO_WIDTH_SPACE: char = '\u{200b}';
 
 /// The markup that a receiver interprets.
@@ -35,9 +37,13 @@ pub(crate) fn body(message: &Message, markup: Markup, now: i64, reserved: usize)
     let separator = if markup == Markup::Teams { "\n\n" } else { "\n" };
     let mut ending = String::new();
     if now - message.at >= LATE {
-        ending += &format!("{separator}This message is late. It was written at {}.", iso_time(message.at));
+        ending +=
+            &format!("{separator}This notification is late. It was written at {}.", iso_time(message.at));
     }
-    if let Some(link) = message.best_link().filter(|link| link.len() <= 300) {
+    if let Some(link) = message.runbook_link().filter(|link| link.len() <= LINK_MAX) {
+        ending += &format!("{separator}Runbook: {link}");
+    }
+    if let Some(link) = message.best_link().filter(|link| link.len() <= LINK_MAX) {
         ending += &format!("{separator}{link}");
     }
     let lines: Vec<String> = message

@@ -16,6 +16,7 @@ use crate::address::Address;
 use crate::destination::{ATTEMPT_TIMEOUT, Attempt, InvalidTarget, invalid, timed_out, transient};
 use crate::formats::{self, Format};
 use crate::heartbeat;
+use crate::pagerduty::PagerDuty;
 
 /// An answer with a larger body yields its status, but not its `Retry-After`. So any error page must fit.
 const LIMITS: ConnectionLimits = ConnectionLimits { connect: ATTEMPT_TIMEOUT, head: 64 << 10, body: 4 << 20 };
@@ -36,7 +37,7 @@ impl Webhook {
         let endpoint = address.endpoint().map_err(invalid("address"))?;
         if !target.to.is_empty() || target.from.is_some() {
             let field = if target.to.is_empty() { "from" } else { "to" };
-            return Err(invalid(field)("only mail has a sender and recipients; leave it out"));
+            return Err(invalid(field)("only email has a sender and recipients; leave it out"));
         }
         let dial = dial(target.proxy.as_deref(), &endpoint).map_err(invalid("proxy"))?;
         let mut authorization = basic(&address);
@@ -50,16 +51,34 @@ impl Webhook {
         Ok(Self { peer, path: address.path, authorization, format })
     }
 
+    /// Sends the requests of one attempt in order, and stops at the first failure.
     pub(crate) async fn send(&self, attempt: Attempt<'_>) -> Result<String, Failure> {
+        let Some(message) = attempt.message.filter(|_| !matches!(self.format, Format::Heartbeat)) else {
+            return self.send_body(None, attempt).await;
+        };
+        let mut answer = "nothing to send".to_owned();
+        for body in self.format.bodies(message, attempt.now, attempt.host) {
+            answer = self.send_body(Some(&body.to_string()), attempt).await?;
+        }
+        Ok(answer)
+    }
+
+    async fn send_body(&self, body: Option<&str>, attempt: Attempt<'_>) -> Result<String, Failure> {
         let is_heartbeat = matches!(self.format, Format::Heartbeat);
         let mut method = Method::Post;
-        let mut answer = self.exchange(method, attempt).await;
+        let mut answer = self.exchange(method, body, attempt).await;
         let status = answer.as_ref().map_or_else(HttpError::status, |answer| Some(answer.status));
         if is_heartbeat && status.is_some_and(heartbeat::wants_get) {
             method = Method::Get;
-            answer = self.exchange(method, attempt).await;
+            answer = self.exchange(method, body, attempt).await;
         }
         match answer {
+            Ok(answer) if answer.status == 400 && matches!(self.format, Format::PagerDuty(_)) => {
+                Err(Failure {
+                    kind: FailureKind::Invalid,
+                    cause: "HTTP 400; check the routing key and its service region".to_owned(),
+                })
+            }
             Ok(answer) => {
                 let accepted = judge(answer.status, answer.retry_after())?;
                 if is_heartbeat {
@@ -78,34 +97,36 @@ impl Webhook {
         }
     }
 
-    async fn exchange(&self, method: Method, attempt: Attempt<'_>) -> Result<Answer, HttpError> {
+    async fn exchange(
+        &self,
+        method: Method,
+        body: Option<&str>,
+        attempt: Attempt<'_>,
+    ) -> Result<Answer, HttpError> {
         let mut connection = self.peer.connect(attempt.deadline).await?;
-        connection.send(self.request(method, attempt), attempt.deadline).await
+        connection.send(self.request(method, body, attempt), attempt.deadline).await
     }
 
-    fn request(&self, method: Method, attempt: Attempt<'_>) -> Request {
+    fn request(&self, method: Method, body: Option<&str>, attempt: Attempt<'_>) -> Request {
         let agent = if matches!(self.format, Format::Discord) { DISCORD_AGENT } else { AGENT };
         let mut request =
             Request::new(method, &self.path).header(USER_AGENT, HeaderValue::from_static(agent));
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization.clone());
         }
-        let Some(message) = attempt.message else { return request };
-        let Some(body) = self.format.body(message, attempt.now).map(|body| body.to_string()) else {
-            return request;
-        };
+        let Some((message, body)) = attempt.message.zip(body) else { return request };
         if let Format::Signed(key) = &self.format {
             for (name, value) in [
                 ("webhook-id", message.id.clone()),
                 ("webhook-timestamp", attempt.now.to_string()),
-                ("webhook-signature", formats::signature(key, &message.id, attempt.now, &body)),
+                ("webhook-signature", formats::signature(key, &message.id, attempt.now, body)),
             ] {
                 if let Ok(value) = HeaderValue::from_str(&value) {
                     request = request.header(HeaderName::from_static(name), value);
                 }
             }
         }
-        request.header(CONTENT_TYPE, HeaderValue::from_static("application/json")).body(body)
+        request.header(CONTENT_TYPE, HeaderValue::from_static("application/json")).body(body.to_owned())
     }
 }
 
@@ -113,6 +134,10 @@ impl Webhook {
 pub(crate) fn choose_format(target: &NewTarget, path: &mut String) -> Result<Option<Format>, InvalidTarget> {
     let secret = target.secret.as_deref();
     Ok(Some(match target.kind {
+        TargetKind::Pagerduty => Format::PagerDuty(PagerDuty::new(target)?),
+        _ if target.dedup_prefix.is_some() => {
+            return Err(invalid("dedup_prefix")("only PagerDuty has alerts; leave it out"));
+        }
         TargetKind::Mail => return Ok(None),
         TargetKind::Ntfy => Format::Ntfy { topic: take_topic(path).map_err(invalid("address"))? },
         TargetKind::Json => Format::Signed(secret.and_then(formats::signing_key).ok_or_else(|| {
@@ -122,7 +147,7 @@ pub(crate) fn choose_format(target: &NewTarget, path: &mut String) -> Result<Opt
             )
         })?),
         TargetKind::Heartbeat if target.only_needs_person => {
-            return Err(invalid("only_needs_person")("a heartbeat gets no messages; leave it out"));
+            return Err(invalid("only_needs_person")("a heartbeat gets no notifications; leave it out"));
         }
         TargetKind::Heartbeat => Format::Heartbeat,
         _ if secret.is_some() => {

@@ -76,6 +76,12 @@ pub struct Content {
     pub lines: Vec<String>,
     /// Apelora's own commands, which stand between backticks in the text and must stay fit to be copied.
     pub commands: Vec<String>,
+    /// The path of the runbook below `/ui/docs/`, if action is required.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runbook: Option<String>,
+    /// Whether it reports a new emergency while an earlier one lasts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_further_emergency: bool,
 }
 
 impl Content {
@@ -108,6 +114,8 @@ impl Content {
             title: one_line(title),
             lines: lines.into_iter().map(|line| one_line(&line)).collect(),
             commands: Vec::new(),
+            runbook: None,
+            is_further_emergency: false,
         }
     }
 }
@@ -135,6 +143,12 @@ impl Message {
     /// Creates a message without links.
     pub const fn new(id: String, at: i64, content: Content) -> Self {
         Self { id, at, link: None, incidents: Vec::new(), incident_link: None, content }
+    }
+
+    /// The address of the runbook. It is only a path if the address of the web pages is unknown.
+    pub fn runbook_link(&self) -> Option<String> {
+        let pages = self.link.as_deref().unwrap_or("/ui/");
+        self.content.runbook.as_ref().map(|path| format!("{pages}docs/{path}"))
     }
 
     /// The address that a reader should open.

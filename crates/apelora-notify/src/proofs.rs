@@ -90,11 +90,12 @@ fn describe(missed: &BTreeMap<String, Duration>) -> Content {
     let command = "apelora instance list";
     let line = |(member, age): (&String, &Duration)| {
         let age = format_duration(Duration::from_secs(age.as_secs()));
-        format!("{member} was proven off {age} ago, and no longer counts as off.")
+        format!("{member} was fenced {age} ago, and is no longer fenced.")
     };
-    let advice = format!("Instances may have been restarted elsewhere: `{command}` shows where they run.");
+    let advice =
+        format!("Instances may have been restarted on other servers: `{command}` shows where they run.");
     let members: Vec<String> = missed.keys().cloned().collect();
-    let title = format!("Off in the meantime: {}", list(&members));
+    let title = format!("Fenced in the meantime: {}", list(&members));
     Content {
         severity: Severity::Warning,
         members,

@@ -31,6 +31,7 @@ fn finding(code: &str, level: Level, needs_person: bool, members: &[&str]) -> Fi
         members: members.iter().map(ToString::to_string).collect(),
         sentence: format!("{code}."),
         command: None,
+        advice: None,
     }
 }
 
@@ -39,6 +40,8 @@ fn status(s3: MemberState, findings: &[Finding], down: &[&str]) -> Status {
     let server = |name: &str| ServerStatus {
         name: name.to_owned(),
         state: if name == "s3" { s3 } else { MemberState::Healthy },
+        shown_state: None,
+        sentence: String::new(),
         protected: findings.is_empty(),
         cause: None,
         planned_work: false,
@@ -61,6 +64,7 @@ fn status(s3: MemberState, findings: &[Finding], down: &[&str]) -> Status {
         needs_person: findings.iter().any(|finding| finding.needs_person),
         headline: "The headline.".to_owned(),
         brief: apelora_api::Brief::default(),
+        summary: None,
         protected: 0,
         servers: ["s1", "s2", "s3"].map(server).into(),
         findings: findings.to_vec(),
@@ -236,8 +240,8 @@ fn a_recovery_is_one_alarm_one_summary_and_the_all_clear() {
     assert_eq!(
         titles,
         [
-            ("Handling a failure: s3", Severity::Warning),
-            ("Recovery of s3 has ended. You are needed", Severity::Critical),
+            ("Failure detected: s3", Severity::Warning),
+            ("Failover of s3 has ended. Action required", Severity::Critical),
             ("All clear", Severity::Info)
         ]
     );
@@ -266,6 +270,22 @@ fn a_recovery_holds_back_neither_another_emergency_nor_its_own_for_long() {
         status(MemberState::RestartingElsewhere, &[finding("no_room", Level::Down, true, &["s3"])], &["b"]);
     rig.play(&stuck, 121);
     assert_eq!(rig.topics("pager"), [VerdictChanged]);
+}
+
+#[test]
+fn only_a_failure_of_another_server_is_a_further_emergency() {
+    let call = |code, member| finding(code, Level::Down, true, &[member]);
+    let mut rig = Rig::new();
+    rig.play(&status(MemberState::NotProvenOff, &[call("not_proven_off", "s3")], &[]), 60);
+    rig.play(&status(MemberState::ProvenOff, &[call("proven_off", "s3")], &[]), 60);
+    assert!(rig.contents("pager").iter().all(|content| !content.is_further_emergency));
+    rig.play(
+        &status(MemberState::ProvenOff, &[call("not_proven_off", "s2"), call("proven_off", "s3")], &[]),
+        60,
+    );
+    let latest = *rig.contents("pager").last().unwrap();
+    assert!(latest.is_further_emergency);
+    assert_eq!(latest.runbook.as_deref(), Some("runbooks/night#a-member-is-silent-and-not-proven-off"));
 }
 
 #[test]
@@ -396,7 +416,7 @@ fn a_new_target_gets_the_present_state_and_the_others_nothing() {
     rig.play(&off(), 10);
     let [(_, to, content)] = &rig.sent[..] else { panic!("{:?}", rig.sent) };
     assert_eq!((to.as_str(), content.needs_person), ("new", true));
-    assert_eq!(content.title, "Messages are set up. You are needed: s3");
+    assert_eq!(content.title, "Notifications are set up. Action required: s3");
 }
 
 #[test]
@@ -410,7 +430,7 @@ fn a_target_that_is_added_while_a_server_flaps_gets_no_false_all_clear() {
     let [greeting] = rig.contents("new")[..] else { panic!("{:?}", rig.sent) };
     assert_eq!(
         (greeting.title.as_str(), greeting.needs_person),
-        ("Messages are set up. You are needed: s3", true)
+        ("Notifications are set up. Action required: s3", true)
     );
     rig.play(&protected(), 11);
     assert_eq!(rig.topics("new"), [TargetAdded, AllClear]);
@@ -448,7 +468,7 @@ fn a_call_stands_while_the_verdict_has_no_view() {
     rig.play(&cannot_tell(), 60);
     assert_eq!(
         rig.contents("pager")[1].lines.last().unwrap(),
-        "You are still needed for s1, as announced before."
+        "Action is still required for s1, as notified before."
     );
     rig.play(&no_room(false), 5);
     assert_eq!(rig.topics("pager").len(), 2, "the lack of room is no news");
@@ -465,7 +485,7 @@ fn a_call_stands_during_planned_work_on_another_server() {
     let reminder = rig.contents("pager")[1];
     assert_eq!(
         (reminder.title.as_str(), reminder.needs_person),
-        ("Reminder. At risk until you act: s1", true)
+        ("Reminder. At risk, action required: s1", true)
     );
 
     let mut only_work = no_room(true);
@@ -522,7 +542,7 @@ fn the_crash_of_a_server_with_a_stuck_instance_is_bad_news() {
         status(MemberState::Healthy, &[finding("instances_down", Level::Down, true, &["s3"])], &["a"]);
     rig.play(&stuck, 60);
     rig.play(&silent(), 3);
-    assert_eq!(rig.contents("all").last().unwrap().title, "Handling a failure: s3");
+    assert_eq!(rig.contents("all").last().unwrap().title, "Failure detected: s3");
 }
 
 #[test]
@@ -537,8 +557,8 @@ fn a_recovery_that_no_server_saw_is_announced_once() {
     rig.play(&protected(), 60);
     assert_eq!((rig.topics("all"), rig.topics("pager")), (vec![RecoveryMissed], vec![]));
     let content = rig.contents("all")[0];
-    assert_eq!(content.title, "Off in the meantime: s2 and s3");
-    assert_eq!(content.lines[1], "s3 was proven off 10 min ago, and no longer counts as off.");
+    assert_eq!(content.title, "Fenced in the meantime: s2 and s3");
+    assert_eq!(content.lines[1], "s3 was fenced 10 min ago, and is no longer fenced.");
 }
 
 #[test]
@@ -594,7 +614,7 @@ fn a_message_names_the_next_command_once() {
     ];
     let mut rig = Rig::new();
     rig.play(&status(MemberState::Unprotected, &findings, &[]), 3);
-    assert_eq!(rig.contents("all")[0].lines[1..], ["Run `apelora bmc check`.", "B. Next: `apelora x`"]);
+    assert_eq!(rig.contents("all")[0].lines[1..], ["Run:", "`apelora bmc check`", "B.", "`apelora x`"]);
 }
 
 #[test]
@@ -643,7 +663,7 @@ fn the_first_message_of_a_failure_is_about_that_failure() {
     );
     rig.play(&silent(), 5);
     let titles: Vec<_> = rig.sent.iter().map(|(_, _, content)| content.title.as_str()).collect();
-    assert_eq!(titles, ["Handling a failure: s3"]);
+    assert_eq!(titles, ["Failure detected: s3"]);
 }
 
 #[test]
@@ -698,7 +718,7 @@ fn the_end_of_a_piece_of_work_is_announced_once_and_again_after_a_move() {
     assert_eq!(sent, [(HOUR - 900, "all", titles[0]), (2 * HOUR - 900, "all", titles[1])]);
     let lines = rig.sent[0].2.lines.clone();
     assert_eq!(lines[0], "The window CHG-1 of anna on n1 and n2 ends at 2027-01-15 09:00 UTC.");
-    assert!(lines[1].contains("Ironic then switches on") && lines[1].contains("power lock"), "{lines:?}");
+    assert!(lines[1].contains("Ironic then powers on") && lines[1].contains("power lock"), "{lines:?}");
 
     rig.windows = vec![window("n1", 4 * HOUR)];
     rig.play(&protected(), HOUR - 600);

@@ -174,11 +174,12 @@ impl VerdictMemory {
         }
         let newly_off: Vec<&String> = self.latest.off.difference(&self.announced.off).collect();
         let mut content = text::describe(status, topic, &newly_off, &standing);
+        content.is_further_emergency = self.latest.adds_emergency_to(&self.announced);
         let relapses =
             if occasion == Occasion::Settled { self.note_settled(now) } else { self.note_news(now) };
         if relapses > 0 {
             content.lines.push(format!(
-                "This is not the first trouble within an hour. Good news now has to last {} before it is sent.",
+                "This problem has recurred within an hour. An improvement must now last {} before it is notified.",
                 format_duration(settling_time(relapses))
             ));
         }

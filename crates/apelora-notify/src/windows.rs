@@ -61,8 +61,7 @@ impl WindowMemory {
             ref nodes => format!("The windows on {} nodes end soon", nodes.len()),
         };
         let mut lines = limited(ending.values().filter_map(|windows| describe(windows)).collect());
-        let power =
-            if is_beside_ironic { " Ironic then switches on a server that was on before." } else { "" };
+        let power = if is_beside_ironic { " Ironic then powers on a server that was on before." } else { "" };
         lines.push(format!(
             "A node without another hold returns to service.{power} If work goes on, add a power lock, or move the end."
         ));

@@ -262,8 +262,8 @@ def test_states_have_words() -> None:
 
 
 PROTECTED = {
-    "Verdict": {"Verdict": "Protected"},
-    "Person needed": {"Person needed": "No"},
+    "Status": {"Status": "Protected"},
+    "Action required": {"Action required": "No"},
     "Protected servers": {"Protected": 4, "All": 4},
     "Instances down": {"Down": 0},
     "Leader": {"Leader": "Yes"},
@@ -305,15 +305,15 @@ def test_during_the_failure(site: Site) -> None:
     """During the failure, one server is off and two instances are down."""
     site.demo.play("break", "s3")
     states = dict.fromkeys(site.latest("Servers by state"), "none")
-    site.expect({"Verdict": {"Verdict": "Down"}, "Servers by state": {**states, "Offline, not proven off": 1}})
+    site.expect({"Status": {"Status": "Down"}, "Servers by state": {**states, "Offline, not fenced": 1}})
     site.expect(
         {
             **ONE_RECOVERY,
             "Power-offs": {"success": 1, "failed": 0, "refused": 0},
-            "Verdict": {"Verdict": "Down"},
-            "Person needed": {"Person needed": "Yes"},
+            "Status": {"Status": "Down"},
+            "Action required": {"Action required": "Yes"},
             "Instances down": {"Down": 2},
-            "Servers by state": {**states, "Proven off": 1, "Restarts need a person": 1},
+            "Servers by state": {**states, "Fenced": 1, "Restarts require action": 1},
         }
     )
     assert site.latest("Protected servers")["Protected"] < 4
@@ -350,19 +350,19 @@ def test_after_the_repair(site: Site) -> None:
 @pytest.mark.story
 def test_history_shows_the_failure(site: Site) -> None:
     """The graphs show the failure once, also in coarse steps."""
-    site.expect({"Verdict over time": {"Verdict": "Protected", "Person needed": "No", "Leader": "Yes"}})
-    events = {"Switched off": 1, "Proven off": 1, "Instance restarted": 3}
+    site.expect({"Status over time": {"Status": "Protected", "Action required": "No", "Leader": "Yes"}})
+    events = {"Powered off": 1, "Fenced": 1, "Instance restarted": 3}
     # The proof is withdrawn if the leader reads On before s3 is Online.
     if withdrawn := sum(site.leader_counts("apelora_fence_proofs_withdrawn_total").values()):
         events["Proof withdrawn"] = withdrawn
     for step in (FINE, COARSE):
-        assert "Down" in site.history("Verdict over time", "Verdict", step)
-        equal(site.history("Verdict over time", "Leader", step), ["Yes"])
-        for state in ("Offline, not proven off", "Proven off"):
+        assert "Down" in site.history("Status over time", "Status", step)
+        equal(site.history("Status over time", "Leader", step), ["Yes"])
+        for state in ("Offline, not fenced", "Fenced"):
             assert 1 in site.history("Servers by state", state, step), state
         equal(site.sums("Events", step), events)
         assert "No answer" in site.history("Network lease valves", "s3", step)
-    equal(site.history("Servers by state", "Proven off"), ["none", 1, "none"])
+    equal(site.history("Servers by state", "Fenced"), ["none", 1, "none"])
 
 
 @pytest.mark.story
@@ -390,4 +390,4 @@ def test_silence_is_not_protection(site: Site) -> None:
     eventually(lambda: "No answer" in site.latest("Scrapes").values(), PATIENCE, "the lost server")
     site.expect(PROTECTED)
     site.demo.process.send_signal(signal.SIGINT)
-    site.expect({"Verdict": {}, "Protected servers": {}, "Instances down": {}, **ONE_RECOVERY})
+    site.expect({"Status": {}, "Protected servers": {}, "Instances down": {}, **ONE_RECOVERY})

@@ -119,7 +119,8 @@ def test_a_failure_in_the_demo(stack: Stack) -> None:
     print(f"# the first message arrived {first.at - changed_at:.1f} s after the verdict had changed")
     summary = verified(pager.wait_for("recovery.finished"))["data"]
     equal((summary["severity"], summary["needs_person"], summary["members"]), ("critical", True, ["s3"]))
-    outcome = r"s3 is off\. 2 instances are down\.\s+.* run again\. batch is left stopped\. cache and licence are down"
+    title = r"s3 is fenced \(BMC power-off\)\. 2 instances are down\. Action required\."
+    outcome = title + r"\s+.* run again\. batch is left stopped\. cache and licence are down"
     assert re.search(outcome, summary["text"]), summary
 
     def since_summary(webhook: Webhook) -> list[str]:
@@ -133,7 +134,7 @@ def test_a_failure_in_the_demo(stack: Stack) -> None:
         return [data["title"] for data in contents if data["members"] == ["s3"] and data["severity"] != "info"]
 
     everything.wait_for("recovery.finished")
-    equal((alarms_before_summary(everything), alarms_before_summary(pager)), (["Handling a failure: s3"], []))
+    equal((alarms_before_summary(everything), alarms_before_summary(pager)), (["Failure detected: s3"], []))
 
     demo.play("heal", "s3")
     wait(lambda: all("verdict.all_clear" in since_summary(hook) for hook in (everything, pager)), "the all-clear")
@@ -153,14 +154,14 @@ def test_no_worker_leads(stack: Stack, work: pathlib.Path) -> None:
     pager.wait_for("target.added")
     lock = {"type": "power_lock", "reason": "BIOS", "extra": {"until": "2020-01-01T00:00:00+00:00"}}
     demo.api().must(201, "POST", "/v1/nodes/s2/maintenance", lock)
-    pager.wait_for("The planned work on s2 should be over")
+    pager.wait_for("The planned maintenance on s2 should be over")
 
     settings = demo.api().must(200, "GET", "/apelora/v1/settings").text
     database = pathlib.Path(re.findall(r'sqlite://([^"]*/apelora-demo-[^"]*)', settings)[0])
     server = start_server(stack, work, f"sqlite://{database}")
     stack.callback(shutil.rmtree, database.parent)
     demo.process.kill()
-    equal(verified(pager.wait_for("Nobody watches"))["data"]["severity"], "critical")
+    equal(verified(pager.wait_for("No worker is monitoring"))["data"]["severity"], "critical")
 
     heartbeat = Webhook(stack)
     notify(server, "add", "heartbeat", heartbeat.url)
@@ -333,7 +334,7 @@ def test_ntfy(stack: Stack, work: pathlib.Path) -> None:
     hold(server, "n1", REASON + "ü" * 9_000)
     wait(lambda: targets(server)["ntfy"]["delivered_at"] and len(receiver.messages("SECRET")) == 2, "two messages")
     greeting, held = receiver.messages("SECRET")
-    equal((greeting["title"], greeting["priority"]), ("Apelora: Messages are set up. You are needed", 5))
+    equal((greeting["title"], greeting["priority"]), ("Apelora: Notifications are set up. Action required", 5))
     equal((held["title"], held.get("attachment")), ("Apelora: Hold placed on n1", None))
     assert_inert(held["message"])
     notify(server, "add", "ntfy", f"{receiver.url}/SECRET", "--name", "anonymous")
@@ -407,3 +408,61 @@ def test_three_servers_and_kills(engine: Any, stack: Stack, work: pathlib.Path) 
     for server in servers:
         server.kill()
     database.drop()
+
+
+ROUTING_KEY = "SECRET" + "0" * 26
+
+
+def add_pagerduty(service: Any, pagerduty: Webhook) -> None:
+    notify(service, "add", "pagerduty", f"{pagerduty.url}/v2/enqueue", stdin=f"{ROUTING_KEY}\n")
+
+
+def open_alerts(pagerduty: Webhook) -> dict[str, Any]:
+    """Replays the accepted events as PagerDuty does. Returns the first trigger of each open alert, by its name."""
+    alerts: dict[str, Any] = {}
+    for event in (request.json for request in list(pagerduty.accepted)):
+        equal(event["routing_key"], ROUTING_KEY)
+        if event["event_action"] == "trigger":
+            alerts.setdefault(event["dedup_key"], event)
+        else:
+            alerts.pop(event["dedup_key"], None)
+    return {key.rpartition("/")[2]: event for key, event in alerts.items()}
+
+
+def overdue_lock(service: Any, node: str) -> str:
+    """Makes action required in a site without a cluster. Returns the path that releases the lock."""
+    api = service.api()
+    api.must(201, "POST", "/v1/nodes", {"driver": "fake-hardware", "name": node})
+    lock = {"type": "power_lock", "reason": "BIOS", "extra": {"until": "2020-01-01T00:00:00+00:00"}}
+    entry = api.must(201, "POST", f"/v1/nodes/{node}/maintenance", lock).json
+    return f"/v1/nodes/{node}/maintenance/{entry['uuid']}"
+
+
+def test_pagerduty_follows_a_failure(stack: Stack) -> None:
+    """A server that is not fenced pages, and its return resolves the alert."""
+    demo, pagerduty = start_demo(stack), Webhook(stack)
+    add_pagerduty(demo, pagerduty)
+    demo.play("break", "s1", "--lose-power", "--with-bmc")
+    alert = wait(lambda: open_alerts(pagerduty).get("urgent"), "the alert")["payload"]
+    assert "s1 is offline and not fenced: its BMC is unreachable" in alert["summary"], alert
+    assert "\n`apelora member confirm-off s1`" in alert["custom_details"]["text"], alert
+    equal(alert["severity"], "critical")
+    demo.play("heal", "s1")
+    wait(lambda: not open_alerts(pagerduty), "the alerts are resolved")
+
+
+def test_pagerduty_after_a_change_of_server(stack: Stack, work: pathlib.Path) -> None:
+    """A trigger is retried after a 429, and another server resolves it. No output has the routing key."""
+    url, pagerduty = Sqlite(work).url, Webhook(stack, "429")
+    with contextlib.ExitStack() as own:
+        first = start_server(own, work, url, "first")
+        release = overdue_lock(first, "n1")
+        add_pagerduty(first, pagerduty)
+        wait(lambda: pagerduty.attempts, "the first attempt")
+        pagerduty.behaviour = "ok"
+        wait(lambda: "at-risk" in open_alerts(pagerduty), "the alert")
+        assert_no_secret(first)
+    second = start_server(stack, work, url, "second")
+    second.api().must(204, "DELETE", release)
+    wait(lambda: not open_alerts(pagerduty), "the alert is resolved")
+    assert_no_secret(second)

@@ -8,6 +8,7 @@ use super::Diagnosis;
 use crate::message::{Content, Severity, Topic, list};
 
 const GALERA_STATUS: &str = "apelora-galera status";
+const RUNBOOK: &str = "runbooks/night#the-database-is-unavailable";
 
 /// Why an outage is notified.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -56,6 +57,7 @@ pub(super) fn unavailable(host: &str, time: Duration, diagnosis: &Diagnosis, occ
         severity: if needs_person { Severity::Critical } else { Severity::Warning },
         needs_person,
         commands: command.map(str::to_owned).into_iter().collect(),
+        runbook: needs_person.then(|| RUNBOOK.to_owned()),
         ..Content::new(Topic::DatabaseUnavailable, &title, lines.into_iter().flatten())
     }
 }

@@ -38,5 +38,5 @@ fn closed_valves_do_not_wait_for_the_cluster_that_they_silence() {
     let mut rig = Rig::new();
     rig.play(&status(MemberState::Unknown, &findings, &[]), 10);
     let [content] = rig.contents("pager")[..] else { panic!("{:?}", rig.sent) };
-    assert_eq!(content.title, "You are needed: s1 and s2");
+    assert_eq!(content.title, "Action required: s1 and s2");
 }

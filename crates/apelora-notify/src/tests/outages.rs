@@ -66,7 +66,7 @@ fn an_outage_of_the_database_is_told_once_and_its_old_reports_call_nobody() {
     rig.play(&before, 10);
     rig.play(&protected(), 60);
     assert_eq!((rig.topics("all"), rig.topics("pager")), (vec![RecoveryMissed], vec![]));
-    assert_eq!(rig.contents("all")[0].title, "Not watched for 3 min");
+    assert_eq!(rig.contents("all")[0].title, "Not monitored for 3 min");
 }
 
 #[test]

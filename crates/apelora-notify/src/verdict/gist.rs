@@ -184,6 +184,16 @@ impl Gist {
             && !emergencies.any(|it| is_missing_view(&it.code) || !is_missing_view(&concern.code))
     }
 
+    /// Whether this has an urgent concern about a new subject, while `earlier` had others already.
+    pub(super) fn adds_emergency_to(&self, earlier: &Self) -> bool {
+        let subjects = |gist: &Self| -> BTreeSet<(String, bool)> {
+            let urgent = gist.concerns.iter().filter(|concern| concern.urgency == Urgency::Urgent);
+            urgent.map(|concern| (concern.subject(), concern.is_double_run())).collect()
+        };
+        let known = subjects(earlier);
+        !known.is_empty() && !subjects(self).is_subset(&known)
+    }
+
     /// Whether a person is called to a finding with this code.
     pub(super) fn has_call(&self, code: &str) -> bool {
         self.for_person().any(|concern| concern.code == code)

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use apelora_api::{Finding, Level, Status};
+use apelora_api::{Advice, Finding, Level, Status};
 use apelora_status::time::format_duration;
 
 use super::gist::{Concern, Urgency};
@@ -44,15 +44,15 @@ pub(super) fn describe(
 
     let state = match worst {
         None => "All clear",
-        Some(Urgency::Passing) if status.level() == Level::Unknown => "No verdict for now",
+        Some(Urgency::Passing) if status.level() == Level::Unknown => "Status unknown",
         Some(Urgency::Passing) => "At risk for now",
         Some(Urgency::NeedsPerson) if !status.has_cluster() => STILL_TO_DO,
         Some(Urgency::NeedsPerson) => UNTIL_YOU_ACT,
-        Some(Urgency::Handled) => "Handling a failure",
-        Some(Urgency::Urgent) => "You are needed",
+        Some(Urgency::Handled) => "Failure detected",
+        Some(Urgency::Urgent) => "Action required",
     };
     let title = match topic {
-        Topic::RecoveryFinished => format!("Recovery of {} has ended. {state}", list(newly_off)),
+        Topic::RecoveryFinished => format!("Failover of {} has ended. {state}", list(newly_off)),
         _ if members.is_empty() => state.to_owned(),
         _ => format!("{state}: {}", list(&members)),
     };
@@ -60,28 +60,27 @@ pub(super) fn describe(
 
     let mut lines: Vec<String> = status.opening().into_iter().map(str::to_owned).collect();
     let mut commands = Vec::new();
-    for (Finding { sentence, command, .. }, _) in findings.iter().take(FINDINGS_MAX) {
+    for (finding, _) in findings.iter().take(FINDINGS_MAX) {
+        let Advice { text, command, .. } = finding.instructions();
         // The headline may consist of the most urgent finding.
-        let mut line = sentence.strip_prefix(&status.headline).unwrap_or(sentence).trim().to_owned();
-        if status.headline.contains(&line) {
-            line.clear();
+        let line = text.strip_prefix(&status.headline).unwrap_or(&text).trim();
+        if !status.headline.contains(line) {
+            lines.push(line.to_owned());
         }
-        if let Some(command) = command.as_ref().filter(|command| !commands.contains(*command)) {
-            if !sentence.contains(command) {
-                line = format!("{line} Next: `{command}`").trim_start().to_owned();
-            }
-            commands.push(command.clone());
+        // A text that ends with a colon needs its command, even if an earlier finding has the same.
+        if let Some(command) = command.filter(|command| text.ends_with(':') || !commands.contains(command)) {
+            lines.push(format!("`{command}`"));
+            commands.push(command);
         }
-        lines.extend(Some(line).filter(|line| !line.is_empty()));
     }
     if findings.len() > FINDINGS_MAX {
         lines.push(format!("`apelora status` shows {} more.", findings.len() - FINDINGS_MAX));
     }
     if !called_to.is_empty() {
         let names: Vec<&String> = called_to.into_iter().collect();
-        lines.push(format!("You are still needed for {}, as announced before.", list(&names)));
+        lines.push(format!("Action is still required for {}, as notified before.", list(&names)));
     } else if !standing.is_empty() {
-        lines.push("You are still needed, as announced before.".to_owned());
+        lines.push("Action is still required, as notified before.".to_owned());
     }
     // No line quotes a reason that a user gave, so these commands are Apelora's own.
     for command in lines.iter().flat_map(|line| quoted_commands(line)) {
@@ -96,23 +95,38 @@ pub(super) fn describe(
     };
     let needs_person = status.needs_person || !standing.is_empty();
     let recovered = newly_off.iter().map(ToString::to_string).collect();
-    Content { severity, needs_person, members, recovered, commands, ..Content::new(topic, &title, lines) }
+    let first_call = findings.iter().find(|(finding, _)| finding.needs_person);
+    let runbook = first_call.and_then(|(finding, _)| finding.runbook()).map(str::to_owned);
+    Content {
+        severity,
+        needs_person,
+        members,
+        recovered,
+        commands,
+        runbook,
+        ..Content::new(topic, &title, lines)
+    }
 }
 
 /// Describes an outage of the database that has lasted for `time`, and has just ended.
 pub(super) fn stall(status: &Status, time: Duration) -> Content {
     let (time, command) = (format_duration(Duration::from_secs(time.as_secs())), "apelora incident list");
     let has_lease = status.servers.iter().any(|server| server.network_lease.is_some());
-    let valves = "If the servers' network failed, armed servers may have closed their valves and cut off their instances.";
+    let valves =
+        "If the servers' network failed, armed servers may have isolated themselves and their instances.";
     let lines = [
-        Some(format!("Apelora could not use its database for {time}, so it watched nothing.")),
+        Some(format!("Apelora could not use its database for {time}, so it monitored nothing.")),
         has_lease.then(|| valves.to_owned()),
-        Some(format!("Another message follows if something stays wrong. Next: `{command}`")),
+        Some(format!("Another notification follows if something stays wrong. Next: `{command}`")),
     ];
     Content {
         severity: Severity::Warning,
         commands: vec![command.to_owned()],
-        ..Content::new(Topic::RecoveryMissed, &format!("Not watched for {time}"), lines.into_iter().flatten())
+        ..Content::new(
+            Topic::RecoveryMissed,
+            &format!("Not monitored for {time}"),
+            lines.into_iter().flatten(),
+        )
     }
 }
 
@@ -121,26 +135,28 @@ fn quoted_commands(line: &str) -> impl Iterator<Item = String> {
     line.split("`apelora ").skip(1).filter_map(|rest| Some(format!("apelora {}", rest.split_once('`')?.0)))
 }
 
-const UNTIL_YOU_ACT: &str = "At risk until you act";
+const UNTIL_YOU_ACT: &str = "At risk, action required";
 const STILL_TO_DO: &str = "Still to do";
 
 /// A first target is usually added while protection is not enabled yet, and that is no alarm.
 fn greeting_title(title: &str) -> String {
-    format!("Messages are set up. {}", title.replacen(UNTIL_YOU_ACT, STILL_TO_DO, 1))
+    format!("Notifications are set up. {}", title.replacen(UNTIL_YOU_ACT, STILL_TO_DO, 1))
 }
 
 /// Turns the description of a verdict into the first message to a new target.
 pub(super) fn greeting(mut content: Content, status: &Status, is_current: bool, everything: bool) -> Content {
     content.topic = Topic::TargetAdded;
     if !is_current {
-        content.lines.push("This was announced last. `apelora status` shows the present verdict.".to_owned());
+        content
+            .lines
+            .push("This is the latest notified status. `apelora status` shows the current one.".to_owned());
         content.commands.push("apelora status".to_owned());
     }
     content.title = greeting_title(&content.title);
     let scope = match (everything, status.has_cluster()) {
-        (true, true) => "every change of the verdict and of the holds",
+        (true, true) => "every change of the status and of the holds",
         (true, false) => "every change of the holds",
-        (false, _) => "what needs a person",
+        (false, _) => "what requires action",
     };
     content.lines.insert(0, format!("From now on, Apelora reports here {scope}."));
     content
@@ -152,7 +168,10 @@ mod tests {
 
     #[test]
     fn the_first_message_is_an_alarm_only_if_something_is_down() {
-        assert_eq!(greeting_title("At risk until you act: s1"), "Messages are set up. Still to do: s1");
-        assert_eq!(greeting_title("You are needed: s3"), "Messages are set up. You are needed: s3");
+        assert_eq!(
+            greeting_title("At risk, action required: s1"),
+            "Notifications are set up. Still to do: s1"
+        );
+        assert_eq!(greeting_title("Action required: s3"), "Notifications are set up. Action required: s3");
     }
 }

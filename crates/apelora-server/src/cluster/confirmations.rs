@@ -39,7 +39,7 @@ const REASON_MAX: usize = 4_096;
     operation_id = "ConfirmMemberOff",
     request_body = ConfirmOff,
     responses(
-        (status = 200, description = "The member counts as proven off", body = ConfirmedOff),
+        (status = 200, description = "The member is fenced", body = ConfirmedOff),
         (
             status = 409,
             description = "The confirmation does not apply. The text begins with the reason code: `seen_online`; \
@@ -103,8 +103,8 @@ fn conflict_if_running(
     let current = condition::for_member(&snapshot.cluster, member);
     let hint = if current.will_be_switched_off { " No confirmation is needed." } else { "" };
     let warning = format!(
-        "Member {member} is not confirmed off: {evidence}. {member}: {}.{hint} If it runs, its instances \
-         would run twice and destroy their data. Look at the server. Only if you see that it is off",
+        "Member {member} is not confirmed off: {evidence}. {member}: {}.{hint} If it runs, its instances would run \
+         twice and destroy their data. Check the server. Only if you see that it is off",
         current.sentence,
     );
     let command = format!("apelora member confirm-off {member} --although-it-reads-on");
@@ -113,7 +113,7 @@ fn conflict_if_running(
     Some(ApiError::reworded(StatusCode::CONFLICT, text, format!("{warning}, tick the box.")))
 }
 
-/// Confirms that a member is hung rather than booting. Apelora may then switch it off.
+/// Confirms that a member is hung rather than booting. Apelora may then power it off.
 #[utoipa::path(
     post,
     path = "/apelora/v1/members/{member}/end-boot",
@@ -290,7 +290,7 @@ pub(super) fn parse_reason(body: &Map<String, Value>) -> Result<String, ApiError
 fn conflict_error(member: &MemberName, incarnation: Incarnation, code: ReasonCode) -> ApiError {
     let sentence = match code {
         ReasonCode::BackOnline => format!(
-            "Member {member} was seen Online again since incarnation {} was shown to you. Look at it again",
+            "Member {member} was seen Online again since incarnation {} was shown to you. Check it again",
             incarnation.0
         ),
         other => format!("Member {member} is not confirmed off: {} {}", other.sentence(), other.remedy()),
@@ -316,7 +316,7 @@ pub(super) fn write_error(failure: &OperatorWriteError, member: Option<&MemberNa
             ApiError::resource(
                 StatusCode::SERVICE_UNAVAILABLE,
                 format!(
-                    "The database did not confirm the change. It was made completely or not at all: look at {subject} \
+                    "The database did not confirm the change. It was made completely or not at all: check {subject} \
                      before you retry"
                 ),
             )

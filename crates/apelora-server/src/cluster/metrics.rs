@@ -25,12 +25,12 @@ struct MemberGauge {
 const MEMBER_GAUGES: [MemberGauge; 9] = [
     MemberGauge {
         name: "cluster_members_unproven",
-        help: "Members that are Offline in the current pass and not proven off, unless only a shutdown lock keeps them on",
+        help: "Members that are Offline in the current pass and not fenced, unless only a shutdown lock keeps them on",
         matches: is_unproven,
     },
     MemberGauge {
         name: "cluster_members_locked_offline",
-        help: "Members that are Offline in the current pass, not proven off, and kept on by a person's power lock",
+        help: "Members that are Offline in the current pass, not fenced, and kept on by a user's power lock",
         matches: |snapshot, name| is_unproven(snapshot, name) && !snapshot.power_locks(name).is_empty(),
     },
     MemberGauge {
@@ -38,10 +38,10 @@ const MEMBER_GAUGES: [MemberGauge; 9] = [
         help: "Members with a power lock that is past its planned end",
         matches: |snapshot, name| snapshot.power_locks(name).iter().any(|lock| snapshot.is_overdue(lock)),
     },
-    MemberGauge { name: "cluster_members_fenced", help: "Members that are proven off", matches: is_fenced },
+    MemberGauge { name: "cluster_members_fenced", help: "Members that are fenced", matches: is_fenced },
     MemberGauge {
         name: "cluster_members_distrusted",
-        help: "Members whose entry of the BMC map is distrusted until a person clears it",
+        help: "Members whose entry of the BMC map is distrusted until an administrator clears it",
         matches: |snapshot, name| snapshot.stored_member(name).is_some_and(|stored| stored.row.distrusted),
     },
     MemberGauge {
@@ -51,7 +51,7 @@ const MEMBER_GAUGES: [MemberGauge; 9] = [
     },
     MemberGauge {
         name: "cluster_members_restarts_wait",
-        help: "Members that are proven off and whose instances do not restart until a person does something",
+        help: "Members that are fenced and whose instances do not restart until an operator acts",
         matches: |snapshot, name| {
             snapshot.cluster.is_current()
                 && condition::restarts_need_operator(&condition::for_member(&snapshot.cluster, name))
@@ -134,13 +134,12 @@ impl ClusterGauges {
         let help = "Time since Apelora wrote a good backup on a running host; missing if it knows none";
         registry.register_with_unit("backup_age", help, Unit::Seconds, gauges.backup_age.clone());
         let help =
-            "The verdict, as the exit code of `apelora status`: 0 protected, 1 at risk, 2 down, 3 unknown";
+            "The status, as the exit code of `apelora status`: 0 protected, 1 at risk, 2 down, 3 unknown";
         registry.register("cluster_verdict", help, gauges.verdict.clone());
-        let help = "Whether a finding of the verdict's own level lasts until a person acts: 1 or 0";
+        let help = "Whether a finding of the status's own level lasts until an operator acts: 1 or 0";
         registry.register("cluster_needs_person", help, gauges.needs_person.clone());
         registry.register("cluster_members", "Members of the cluster", gauges.servers.clone());
-        let help =
-            "Members whose movable instances would run again without a person if the member failed now";
+        let help = "Members whose movable instances would run again automatically if the member failed now";
         registry.register("cluster_members_protected", help, gauges.protected.clone());
         let help = "Instances that should run and do not";
         registry.register("cluster_instances_down", help, gauges.instances_down.clone());

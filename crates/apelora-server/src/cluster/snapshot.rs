@@ -120,6 +120,14 @@ impl ClusterSnapshot {
         self.stored.get(member)
     }
 
+    /// Returns the user whose manual confirmation is the member's latest proof.
+    pub(super) fn confirmed_by(&self, member: &MemberName) -> Option<String> {
+        let evidence = &self.stored_member(member)?.proof.as_ref()?.evidence;
+        let evidence: serde_json::Value = serde_json::from_str(evidence).ok()?;
+        let user = evidence.get("user")?.as_str()?;
+        (user != apelora_api::NOAUTH_USER).then(|| user.to_owned())
+    }
+
     /// Returns what is stored about the member's node, including its power locks.
     pub(super) fn node(&self, member: &MemberName) -> Option<&MemberNode> {
         self.nodes.get(member)

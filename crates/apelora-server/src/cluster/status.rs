@@ -14,7 +14,7 @@ use crate::messages;
     get,
     path = "/apelora/v1/status",
     operation_id = "ShowStatus",
-    responses((status = 200, description = "The verdict", body = Status))
+    responses((status = 200, description = "The status", body = Status))
 )]
 pub(super) async fn show(call: AllowedRequest) -> Result<Json<Status>, ApiError> {
     call.request.query().deny_unknown(&[])?;
@@ -73,6 +73,7 @@ impl ClusterSnapshot {
         let mut facts = self.cluster.facts();
         for server in &mut facts.servers {
             self.add_node(server);
+            server.confirmed_by = self.confirmed_by(server.name);
         }
         judge(&Facts {
             shared: self.shared(),

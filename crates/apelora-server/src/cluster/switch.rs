@@ -15,7 +15,7 @@ use crate::error::ApiError;
     path = "/apelora/v1/enable",
     operation_id = "EnableProtection",
     request_body = SetSwitch,
-    responses((status = 200, description = "Protection is enabled", body = Switch))
+    responses((status = 200, description = "HA is enabled", body = Switch))
 )]
 pub(super) async fn enable(call: AllowedRequest) -> Result<Json<Switch>, ApiError> {
     set(&call, true).await.map(Json)
@@ -27,7 +27,7 @@ pub(super) async fn enable(call: AllowedRequest) -> Result<Json<Switch>, ApiErro
     path = "/apelora/v1/disable",
     operation_id = "DisableProtection",
     request_body = SetSwitch,
-    responses((status = 200, description = "Protection is disabled", body = Switch))
+    responses((status = 200, description = "HA is disabled", body = Switch))
 )]
 pub(super) async fn disable(call: AllowedRequest) -> Result<Json<Switch>, ApiError> {
     set(&call, false).await.map(Json)
@@ -45,7 +45,7 @@ async fn set(call: &AllowedRequest, enabled: bool) -> Result<Switch, ApiError> {
     let changed = store.set_enabled(enabled, &operator, reason.as_deref(), &call.app.stamp()).await;
     let changed = changed.map_err(|error| write_error(&error, None))?;
     if changed {
-        warn!(user = ?operator.user, "protection is {}", if enabled { "enabled" } else { "disabled" });
+        warn!(user = ?operator.user, "HA is {}", if enabled { "enabled" } else { "disabled" });
     }
     let leader = lease.holder.filter(|_| lease.expires_in.is_some());
     let contrary = workers.iter().filter(|(_, report)| report.is_dry_run(Some(enabled)) == enabled);
@@ -59,8 +59,8 @@ async fn set(call: &AllowedRequest, enabled: bool) -> Result<Switch, ApiError> {
 /// Only a worker's report shows that it follows `disable`.
 fn describe_unknown_leader(worker: String) -> ContraryWorker {
     let sentence = format!(
-        "Worker {worker} leads, and has not reported whether it knows `apelora disable`. It may still switch servers \
-         off. Repeat the command; if this stays, upgrade that worker, or stop it."
+        "Worker {worker} leads, and has not reported whether it knows `apelora disable`. It may still fence servers. \
+         Repeat the command; if this stays, upgrade that worker, or stop it."
     );
     ContraryWorker { worker, leads: true, cause: "no_report".to_owned(), sentence }
 }
@@ -72,14 +72,14 @@ fn describe(report: &WorkerReport, leads: bool, enabled: bool) -> ContraryWorker
         true => (
             "flag",
             format!(
-                "Worker {worker} runs with --dry-run. {when} switches nothing off: start it without that flag."
+                "Worker {worker} runs with --dry-run. {when} powers nothing off: start it without that flag."
             ),
         ),
         false => (
             "older_version",
             format!(
-                "Worker {worker} is of an older version, which knows no `apelora disable`. {when} still switches servers \
-                 off: upgrade it, or stop it."
+                "Worker {worker} is of an older version, which knows no `apelora disable`. {when} still fences \
+                 servers: upgrade it, or stop it."
             ),
         ),
     };

@@ -1,7 +1,7 @@
 //! Handlers for the targets of messages. No response, log line or audit row has more of an address than its host.
 
 use apelora_api::{NewTarget, RemovedTarget, Target, TargetKind, Targets, TestTarget, TestedTarget};
-use apelora_delivery::Destination;
+use apelora_delivery::{Destination, PAGERDUTY_ADDRESS};
 use apelora_maintenance::json;
 use apelora_store::{OperatorWriteError, StoredTarget, TargetSettings};
 use axum::extract::Path;
@@ -22,7 +22,7 @@ pub(super) const TARGETS: &str = "/apelora/v1/targets";
 /// Maximum number of targets. Every server reads them all each second.
 const TARGETS_MAX: usize = 50;
 
-/// Lists the targets of messages.
+/// Lists the notification targets.
 #[utoipa::path(
     get,
     path = "/apelora/v1/targets",
@@ -42,7 +42,7 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Json<Targets>, ApiError
     Ok(Json(Targets { targets: targets.into_iter().map(render).collect() }))
 }
 
-/// Adds a target. Its first message tells the present verdict.
+/// Adds a target. Its first notification reports the current status.
 #[utoipa::path(
     post,
     path = "/apelora/v1/targets",
@@ -55,7 +55,15 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Json<Targets>, ApiError
 )]
 pub(super) async fn add(call: AllowedRequest) -> Result<Response, ApiError> {
     call.request.query().deny_unknown(&[])?;
-    let new = parse_target(&call)?;
+    let mut new = parse_target(&call)?;
+    if new.kind == TargetKind::Pagerduty {
+        // Two installations may share a routing key, and must not resolve each other's alerts.
+        new.dedup_prefix.get_or_insert_with(|| format!("apelora/{}", call.app.new_id().simple()));
+        new.only_needs_person = true;
+        if new.address.is_empty() {
+            PAGERDUTY_ADDRESS.clone_into(&mut new.address);
+        }
+    }
     let destination = Destination::new(&new)
         .map_err(|error| ApiError::coded(StatusCode::BAD_REQUEST, error.field, error.problem))?;
     let store = call.app.store();
@@ -82,7 +90,7 @@ pub(super) async fn add(call: AllowedRequest) -> Result<Response, ApiError> {
         .into_response())
 }
 
-/// Removes a target, with the messages that still wait for it.
+/// Removes a target, with the notifications that still wait for it.
 #[utoipa::path(
     delete,
     path = "/apelora/v1/targets/{target}",
@@ -101,7 +109,7 @@ pub(super) async fn remove(
     Ok(Json(RemovedTarget { name, dropped }))
 }
 
-/// Sends a test message at once, and waits up to 15 seconds for the answer.
+/// Sends a test notification at once, and waits up to 15 seconds for the answer.
 #[utoipa::path(
     post,
     path = "/apelora/v1/targets/{target}/test",

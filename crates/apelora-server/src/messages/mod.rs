@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 enum RoundError {
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("the verdict cannot be read: {0:?}")]
+    #[error("the status cannot be read: {0:?}")]
     Status(ApiError),
 }
 

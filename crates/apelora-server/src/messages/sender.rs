@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_api::NewTarget;
+use apelora_api::{NewTarget, TargetKind};
 use apelora_delivery::{ATTEMPT_TIMEOUT, Attempt, Destination};
 use apelora_notify::{
     Choice, Content, Failure, FailureKind, HEARTBEAT_INTERVAL, Message, Topic, VERDICT_MARKS, Waiting,
@@ -52,8 +52,12 @@ struct Next {
     outdated: Vec<i64>,
 }
 
-async fn next_message(app: &App, claim: &Claim) -> Result<Option<Next>, StoreError> {
-    let rows = app.store().waiting_messages(claim.target, &VERDICT_MARKS).await?;
+async fn next_message(app: &App, target: &StoredTarget, claim: &Claim) -> Result<Option<Next>, StoreError> {
+    let mut rows = app.store().waiting_messages(claim.target, &VERDICT_MARKS).await?;
+    if target.settings.kind == TargetKind::Pagerduty.as_str() {
+        // Its events keep their order, because a late `resolve` would close a newer alert.
+        rows.truncate(1);
+    }
     let mut messages: Vec<Option<Message>> =
         rows.iter().map(|row| serde_json::from_str(&row.message).ok()).collect();
     let queue: Vec<_> = std::iter::zip(&rows, &messages)
@@ -78,7 +82,9 @@ async fn keep_claim(app: &App, claim: &Claim, began_at: Instant) -> Failure {
         // The attempt must end before the claim does, however long the database takes.
         let ends_at = std::mem::replace(&mut renewed_at, Instant::now()) + CLAIM_DURATION;
         match timeout_at(ends_at, app.store().renew_claim(claim, CLAIM_DURATION)).await {
-            Ok(Ok(Some(true))) if began_at.elapsed() >= GIVE_WAY_AFTER => break "a call for a person waits",
+            Ok(Ok(Some(true))) if began_at.elapsed() >= GIVE_WAY_AFTER => {
+                break "an urgent notification is waiting";
+            }
             Ok(Ok(Some(_))) => {}
             _ => break "the database grants no more time",
         }
@@ -92,10 +98,10 @@ async fn attempt_next(app: &App, target: &StoredTarget) -> Result<Option<Duratio
     let (began_at, is_heartbeat) = (Instant::now(), is_heartbeat(target));
     let claim = app.store().claim_target(target.id, CLAIM_DURATION, !is_heartbeat).await?;
     let Some(claim) = claim else { return Ok(None) };
-    let waiting = if is_heartbeat { None } else { next_message(app, &claim).await? };
+    let waiting = if is_heartbeat { None } else { next_message(app, target, &claim).await? };
     let message = waiting.as_ref().and_then(|waiting| waiting.message.as_ref());
     let outcome = if message.is_none() && !is_heartbeat {
-        Err(unreadable(FailureKind::Invalid, "a message"))
+        Err(unreadable(FailureKind::Invalid, "a notification"))
     } else {
         tokio::select! {
             outcome = send(app, target, message, began_at, Duration::MAX) => outcome,
@@ -200,7 +206,9 @@ fn destination(settings: &str) -> Result<Destination, Failure> {
 fn unreadable(kind: FailureKind, subject: &str) -> Failure {
     Failure {
         kind,
-        cause: format!("{subject} cannot be read from the database; upgrade all Apelora servers"),
+        cause: format!(
+            "this Apelora server cannot read {subject} from the database; upgrade all Apelora servers"
+        ),
     }
 }
 

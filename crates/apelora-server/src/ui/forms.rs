@@ -266,7 +266,7 @@ async fn start_work(page: &PageRequest, form: &Form, member_path: &str) -> FormR
     let sent = records.iter().find(|record| record.status == RecordStatus::Sent);
     Ok(sent.map(|record| FlashMessage::warning(match record.way() {
         Way::PowerOff => format!("Wait: a power-off was sent before {name} was locked. It may go off at any moment."),
-        Way::Bar => format!("{name} was barred before it was locked. The lock does not undo that, so its instances can restart elsewhere."),
+        Way::Bar => format!("{name} was barred before it was locked. The lock does not undo that, so its instances can fail over."),
     })))
 }
 

@@ -54,7 +54,7 @@ pub(super) async fn show(page: PageRequest) -> Result<Success, ApiError> {
                 "No incident of {} has begun yet.",
                 if member == CLUSTER { "the cluster" } else { member }
             ),
-            "It appears here within half a minute, unless the silence ends before.",
+            "It appears here within half a minute, unless the server is back first.",
         ),
         detail => apelora_pages::incident(&viewer, &detail?, status.as_ref()),
     }))

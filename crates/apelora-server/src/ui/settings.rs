@@ -51,7 +51,8 @@ async fn apply(page: &PageRequest, form: &Form) -> FormResult {
             let target =
                 apelora_pages::new_target(form).ok_or_else(|| ApiError::bad_request("Choose a kind."))?;
             page.call(Method::POST, TARGETS_URL, Some(&json!(target))).await?;
-            let text = "The target was added. Its address has no TLS, so anybody on the way can read it and the messages.";
+            let text = "The target was added. Its address has no TLS, so anybody on the way can read it and the \
+                 notifications.";
             Ok(target
                 .address
                 .to_ascii_lowercase()
@@ -63,7 +64,7 @@ async fn apply(page: &PageRequest, form: &Form) -> FormResult {
             let answer = page.call(Method::POST, &format!("{target_url}/test"), Some(&json!({}))).await?;
             let TestedTarget { name, delivered, answer } = page.parse_response(answer)?;
             Ok((!delivered).then(|| {
-                FlashMessage::warning(format!("{name} has not accepted the test message: {answer}."))
+                FlashMessage::warning(format!("{name} has not accepted the test notification: {answer}."))
             }))
         }
         _ => Err(unknown_action()),
@@ -80,5 +81,5 @@ async fn set_switch(page: &PageRequest, form: &Form, path: &str) -> FormResult {
     }
     let state = if switch.enabled { "enabled" } else { "disabled" };
     Ok((!warnings.is_empty())
-        .then(|| FlashMessage::warning(format!("Protection is {state}. {}", warnings.join(" ")))))
+        .then(|| FlashMessage::warning(format!("HA is {state}. {}", warnings.join(" ")))))
 }

@@ -133,7 +133,7 @@ pub(super) fn refusal_details(refusal: &AuditedRefusal) -> AuditDetails {
         .collect();
     let sentence = refusal.reasons.first().map_or("", |reason| reason.sentence());
     AuditDetails {
-        summary: with_bar_refusal(format!("{} is not switched off. {sentence}", refusal.member), refusal),
+        summary: with_bar_refusal(format!("{} is not powered off. {sentence}", refusal.member), refusal),
         evidence: json!({
             "reasons": reasons,
             "bar_reason": refusal.bar.map(ReasonCode::as_str),
@@ -183,9 +183,9 @@ pub(super) fn final_details(
             format!("The bar of {member} was sent, and gave no proof. {sentence}")
         }
         (Way::Bar, RecordOutcome::Refused) => format!("{member} was not barred. {sentence}"),
-        (Way::PowerOff, RecordOutcome::Success) => format!("{member} is proven off by its BMC. {sentence}"),
+        (Way::PowerOff, RecordOutcome::Success) => format!("{member} is fenced by its BMC. {sentence}"),
         (Way::PowerOff, RecordOutcome::Failed) => format!("The power-off of {member} failed. {sentence}"),
-        (Way::PowerOff, RecordOutcome::Refused) => format!("{member} was not switched off. {sentence}"),
+        (Way::PowerOff, RecordOutcome::Refused) => format!("{member} was not powered off. {sentence}"),
     };
     let off = off_times(record, final_record, now);
     let (off_readings, other_readings) = evidence::count_readings(&final_record.evidence);
@@ -296,12 +296,13 @@ pub(super) fn fenced_summary(member: &MemberName, kind: ProofKind) -> String {
     let rules = kind.rules();
     if rules.stops_everything {
         format!(
-            "{member} is proven off: {}. Its instances may be restarted elsewhere.",
+            "{member} is fenced: {}. Its instances may be restarted on other servers.",
             ProofText::of(kind).evidence
         )
     } else {
         format!(
-            "{member} is cut off: {}. The instances that this stops may be restarted elsewhere.",
+            "{member} is fenced (network lease), and may still have power: {}. The instances that this stops may be \
+             restarted on other servers.",
             ProofText::of(kind).evidence
         )
     }
@@ -315,7 +316,7 @@ pub(super) fn summary(event: &AuditRow) -> String {
             format!("{member} is Online again; the proof that it was off has ended.")
         }
         (AuditAction::ProofLapsed, _) => {
-            format!("{member} must be proven off again: no heartbeat shows whether it ran since its proof.")
+            format!("{member} must be fenced again: no heartbeat shows whether it ran since its proof.")
         }
         (AuditAction::ProofWithdrawn, Some(ReasonCode::AnotherFellSilent)) => format!(
             "The proof that {member} is off does not count any more. {}",
@@ -325,13 +326,16 @@ pub(super) fn summary(event: &AuditRow) -> String {
             format!("{member} has booted since its proof, which does not count any more.")
         }
         (AuditAction::ProofWithdrawn, Some(ReasonCode::OutlivedLease)) => {
-            format!("{member} does not count as cut off any more. {}", ReasonCode::OutlivedLease.sentence())
+            format!(
+                "{member} is no longer fenced by its network lease. {}",
+                ReasonCode::OutlivedLease.sentence()
+            )
         }
         (AuditAction::BarPermitted, _) => format!(
-            "{member} is proven off, so its boot may be barred: if it still runs, it will send nothing, and reboot."
+            "{member} is fenced, so its boot may be barred: if it still runs, it will send nothing, and reboot."
         ),
         (AuditAction::ProofWithdrawn, _) => {
-            format!("{member} reads On although it was proven off: it was switched on again.")
+            format!("{member} reads On although it was fenced: it was powered on again.")
         }
         (AuditAction::BmcChecked, Some(reason)) => {
             format!("The BMC of {member} was checked. {}", reason.sentence())
@@ -344,7 +348,7 @@ pub(super) fn summary(event: &AuditRow) -> String {
             "{member} is back and has shown no boot: it may still run instances that were moved away."
         ),
         (AuditAction::DoubleRunEnded, _) => {
-            format!("{member} has booted or is proven off, so it runs no instance that was moved away.")
+            format!("{member} has booted or is fenced, so it runs no instance that was moved away.")
         }
         (action, _) => format!("{} of {member}", action.as_str()),
     }

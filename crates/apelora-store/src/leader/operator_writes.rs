@@ -415,7 +415,7 @@ impl RetryableWrite for ClearBlock<'_> {
                 if block.is_set(stored) || !stored.model.online {
                     member::set_boot(&mut tx, name, Boot::Over).await?;
                 }
-                format!("{} says that {name} hangs and does not boot: it may be switched off.", actor.label())
+                format!("{} says that {name} hangs and does not boot: it may be powered off.", actor.label())
             }
         };
         let evidence = json!({ "reason": reason }).to_string();
@@ -457,7 +457,7 @@ impl RetryableWrite for RecordRestore<'_> {
         let mut summary =
             "The database was restored: what happened after its backup is missing here.".to_owned();
         if !proven.is_empty() {
-            summary.push_str(&format!(" No longer proven off: {}.", proven.join(", ")));
+            summary.push_str(&format!(" No longer fenced: {}.", proven.join(", ")));
         }
         let row = NewAuditRow {
             summary,

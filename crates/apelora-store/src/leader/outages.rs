@@ -202,7 +202,7 @@ fn describe(event: &OutageEvent, now: UnixTime) -> (&'static str, Option<&Member
             (action, None, outage.sentence(now), json!(outage))
         }
         OutageEvent::Silent(outage) => {
-            let during = if outage.is_incident() { "" } else { " during planned work" };
+            let during = if outage.is_incident() { "" } else { " during planned maintenance" };
             let summary = format!("{} has stopped answering the cluster{during}.", outage.member);
             (outage::SILENT, Some(&outage.member), summary, times(outage))
         }
@@ -220,7 +220,7 @@ fn describe(event: &OutageEvent, now: UnixTime) -> (&'static str, Option<&Member
 
 fn end_summary(outage: &Outage, now: UnixTime) -> String {
     let Outage { member, server, cause, .. } = outage;
-    let during = if matches!(cause, Cause::Planned(_)) { " in planned work" } else { "" };
+    let during = if matches!(cause, Cause::Planned(_)) { " in planned maintenance" } else { "" };
     let down = outage.instance_sentences().unwrap_or_else(|| "No instance went down with it.".to_owned());
     match server {
         Some(server) => format!("{} {down}", server.sentences(member.as_str(), during, now)),

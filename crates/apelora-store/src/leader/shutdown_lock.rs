@@ -94,7 +94,7 @@ impl RetryableWrite for TakeLock<'_> {
         let row = NewAuditRow {
             node_uuid: node_uuid.clone(),
             node_name: node.and_then(|node| node.name),
-            summary: format!("{name} shuts down. It is not switched off until it has had time to boot."),
+            summary: format!("{name} shuts down. It is not powered off until it has had time to boot."),
             evidence: json!({ "host": stamp.host }).to_string(),
             ..audit_row(stamp, actor, TAKEN, name)
         };

@@ -64,8 +64,8 @@ impl RetryableWrite for SetSwitch<'_> {
         }
         update(conn, LEASE, ("name", LEASE_NAME.into()), [("enabled", enabled.into())]).await?;
         let (action, summary) = match enabled {
-            true => ("cluster.enabled", "Protection enabled: failed servers are switched off."),
-            false => ("cluster.disabled", "Protection disabled: nothing is switched off or restarted."),
+            true => ("cluster.enabled", "HA enabled: failed servers are fenced."),
+            false => ("cluster.disabled", "HA disabled: nothing is powered off or restarted."),
         };
         let row = NewAuditRow {
             summary: summary.to_owned(),

@@ -16,7 +16,7 @@ on_every_engine!(
         let store = lab.store().await;
         for operation in [None, Some(Operation::ReleaseAll)] {
             let uuid = make_node(&store, if operation.is_some() { "all" } else { "one" }).await;
-            operate(&store, &uuid, &set("by hand"), &system(), &stamp()).await.unwrap();
+            operate(&store, &uuid, &set("manually"), &system(), &stamp()).await.unwrap();
             lab.sql("UPDATE node_maintenance SET uuid = UPPER(uuid)").await;
             // This amends the entry.
             operate(&store, &uuid, &set("again"), &system(), &stamp_after(1)).await.unwrap();

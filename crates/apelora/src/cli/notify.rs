@@ -8,21 +8,21 @@ use clap::{Args, Subcommand};
 
 use super::common_args::ClientArgs;
 
-/// Manage the targets of messages.
+/// Manage the notification targets.
 #[derive(Debug, Subcommand)]
 pub(crate) enum NotifyCommand {
-    /// Add a target. Its first message tells the present verdict.
+    /// Add a target. Its first notification reports the current status.
     Add(NotifyAddArgs),
-    /// List the targets, and whether messages reach them.
+    /// List the targets, and whether notifications reach them.
     List(ClientArgs),
-    /// Remove a target, with the messages that still wait for it.
+    /// Remove a target, with the notifications that still wait for it.
     Remove {
         /// The target's name
         name: String,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Send a test message, and print the answer. Exits with 1 if a target does not accept it.
+    /// Send a test notification, and print the answer. Exits with 1 if a target does not accept it.
     Test {
         /// The target's name [default: all targets]
         name: Option<String>,
@@ -34,25 +34,27 @@ pub(crate) enum NotifyCommand {
 /// Options of `notify add`.
 #[derive(Debug, Args)]
 pub(crate) struct NotifyAddArgs {
-    /// How the target is reached. slack also fits Mattermost. A heartbeat is called every 50 s while Apelora works
+    /// How the target is reached. email is another name for mail, and slack also fits Mattermost.
+    /// A heartbeat is called every 50 s while Apelora works
     #[arg(value_parser = kind_parser())]
     pub(crate) kind: TargetKind,
-    /// The target's URL. Other users of this host can see an argument: leave it out to give it on standard input
+    /// The target's URL. Other users of this host can see an argument: leave it out to give it on standard input.
+    /// For pagerduty, the default is the US service region
     pub(crate) address: Option<String>,
     /// The target's name [default: its kind]
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Send only what needs a person, and the all-clear after it [default: everything]
+    /// Send only what requires action, and the all-clear after it [default: everything]
     #[arg(long)]
     pub(crate) only_needs_person: bool,
-    /// File with the password for mail, the token for ntfy or a heartbeat, or the signing key for json. With -, it is
-    /// read from standard input, after the address
+    /// File with the password for email, the token for ntfy or a heartbeat, the signing key for json, or the routing
+    /// key for pagerduty. With -, it is read from standard input, after the address
     #[arg(long, value_name = "FILE")]
     pub(crate) secret_file: Option<PathBuf>,
-    /// A recipient of mail. Repeat the option for several
+    /// An email recipient. Repeat the option for several
     #[arg(long, value_name = "MAILBOX")]
     pub(crate) to: Vec<String>,
-    /// The sender of mail [default: the first recipient]
+    /// The email sender [default: the first recipient]
     #[arg(long, value_name = "MAILBOX")]
     pub(crate) from: Option<String>,
     /// Reach an https address through this proxy: http://HOST:PORT
@@ -66,8 +68,8 @@ pub(crate) struct NotifyAddArgs {
 }
 
 fn kind_parser() -> impl TypedValueParser<Value = TargetKind> {
-    PossibleValuesParser::new(TargetKind::ALL.iter().map(|kind| kind.as_str()))
-        .try_map(|name| name.parse::<TargetKind>())
+    let names = TargetKind::ALL.iter().map(|kind| kind.as_str()).chain(["email"]);
+    PossibleValuesParser::new(names).try_map(|name| name.parse::<TargetKind>())
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use crate::prompt;
 use crate::table::{Fit, Table};
 
 const NO_TARGET: &str =
-    "There is no target, so nobody gets messages. `apelora notify add --help` shows how to add one.";
+    "No notification target is configured. `apelora notify add --help` shows how to add one.";
 
 pub(super) fn run(command: NotifyCommand, environment: EnvVars) -> Result<(), CommandError> {
     match command {
@@ -30,8 +30,8 @@ pub(super) fn run(command: NotifyCommand, environment: EnvVars) -> Result<(), Co
             let removed = block_on(client.remove_target(&name))?;
             let dropped = match removed.dropped {
                 0 => String::new(),
-                1 => ", with 1 message that waited for it".to_owned(),
-                count => format!(", with {count} messages that waited for it"),
+                1 => ", with 1 notification that waited for it".to_owned(),
+                count => format!(", with {count} notifications that waited for it"),
             };
             print_result(format, &format!("The target {name} is removed{dropped}."), &removed)
         }
@@ -53,28 +53,42 @@ fn add(args: NotifyAddArgs, environment: EnvVars) -> Result<(), CommandError> {
         client,
     } = args;
     let (client, format) = api_client::create(client, environment)?;
-    let address = address.filter(|address| address != "-").map_or_else(|| prompt::secret("Address"), Ok)?;
+    let is_pagerduty = kind == TargetKind::Pagerduty;
+    let address = match address {
+        Some(address) if address != "-" => address,
+        // The server has the default.
+        None if is_pagerduty => String::new(),
+        _ => prompt::secret("Address")?,
+    };
+    let secret = match secret_file {
+        Some(file) => Some(read_secret(&file, "--secret-file", "Secret")?),
+        None if is_pagerduty => Some(prompt::secret("Routing key")?),
+        None => None,
+    };
     let target = NewTarget {
         name: name.unwrap_or_else(|| kind.as_str().to_owned()),
         kind,
         address,
-        secret: secret_file.map(|file| read_secret(&file, "--secret-file", "Secret")).transpose()?,
+        secret,
         proxy: proxy_file.map(|file| read_secret(&file, "--proxy-file", "Proxy")).transpose()?.or(proxy),
         from,
         to,
         only_needs_person,
+        dedup_prefix: None,
     };
     let added = block_on(client.add_target(&target))?;
     if target.address.trim().to_ascii_lowercase().starts_with("http://") {
         print_message(
-            "Note: this address has no TLS. Anybody on the way can read the address and the messages.",
+            "Note: this address has no TLS. Anybody on the way can read the address and the notifications.",
         );
     }
     let Target { name, host, .. } = &added;
     let next = if kind == TargetKind::Heartbeat {
         &format!("It is called every {} s while Apelora works", apelora_notify::HEARTBEAT_INTERVAL.as_secs())
+    } else if is_pagerduty {
+        "It gets an alert whenever action is required"
     } else {
-        "A first message is on its way"
+        "A first notification is on its way"
     };
     let sentence = format!(
         "The target {name} at {host} is added. {next}; `apelora notify list` shows whether it arrives."
@@ -109,9 +123,12 @@ fn test(name: Option<&str>, client: ClientArgs, environment: EnvVars) -> Result<
         return Err(CommandError::Failed(NO_TARGET.to_owned()));
     }
     let line = |TestedTarget { name, delivered, answer }: &TestedTarget| {
-        let is_teams = targets.iter().any(|target| target.name == *name && target.kind == TargetKind::Teams);
-        let caveat =
-            if *delivered && is_teams { ". Look in the channel: a workflow can still fail" } else { "" };
+        let kind = targets.iter().find(|target| target.name == *name).and_then(|target| target.kind.known());
+        let caveat = match kind.filter(|_| *delivered) {
+            Some(TargetKind::Teams) => ". Look in the channel: a workflow can still fail",
+            Some(TargetKind::Pagerduty) => ". Resolve the test alert in PagerDuty",
+            _ => "",
+        };
         let outcome = if *delivered { "accepted" } else { "FAILED" };
         printable(&format!("{name}: {outcome}: {answer}{caveat}")).into_owned()
     };
@@ -125,7 +142,7 @@ fn render(targets: &[Target]) -> String {
     }
     let gets = |target: &Target| match target {
         _ if target.kind == TargetKind::Heartbeat => "heartbeats",
-        Target { only_needs_person: true, .. } => "what needs a person",
+        Target { only_needs_person: true, .. } => "what requires action",
         _ => "everything",
     };
     let state = |target: &Target| match (&target.error, &target.delivered_at) {

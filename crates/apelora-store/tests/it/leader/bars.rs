@@ -85,8 +85,12 @@ on_every_engine!(
         rows.retain(|row| row.action.starts_with("cluster.member."));
         let actions: Vec<_> = rows.iter().map(|row| row.action.as_str()).collect();
         assert_eq!(actions, ["proof_withdrawn", "fenced", "bar"].map(|it| format!("cluster.member.{it}")));
-        for (row, words) in rows.iter().zip(["a has booted", "a is cut off", "The bar of a succeeded"]) {
-            let is_untrue = ["switched", "BMC", "proven off"].iter().any(|it| row.summary.contains(it));
+        for (row, words) in rows.iter().zip([
+            "a has booted",
+            "a is fenced (network lease), and may still have power",
+            "The bar of a succeeded",
+        ]) {
+            let is_untrue = ["switched", "powered off", "BMC"].iter().any(|it| row.summary.contains(it));
             assert!(row.summary.starts_with(words) && !is_untrue, "{}", row.summary);
         }
         let fenced = evidence(&rows[1]);
@@ -119,7 +123,9 @@ on_every_engine!(
             assert_eq!(proof_kind(&store).await, left);
         }
         let rows = trail(&store, "a").await;
-        assert!(rows.iter().any(|row| row.summary.starts_with("a does not count as cut off any more.")));
+        assert!(
+            rows.iter().any(|row| row.summary.starts_with("a is no longer fenced by its network lease."))
+        );
     }
 );
 

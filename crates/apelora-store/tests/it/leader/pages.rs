@@ -155,7 +155,7 @@ on_every_engine!(
         }
         store.shift_clock(secs(40 * day));
         let prune = async |days: u64| store.prune_recoveries(secs(days * day)).await.unwrap();
-        assert_eq!(prune(30).await, 0, "they are proven off in that life");
+        assert_eq!(prune(30).await, 0, "they are fenced in that life");
         // The previous lease is over.
         let leader = lead(&store).await;
         commit(&leader, online("s1")).await;

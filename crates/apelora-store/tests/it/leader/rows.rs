@@ -146,10 +146,7 @@ on_every_engine!(
         );
         assert_eq!(power_off.hardware_uuid, Some(uuid(7).to_string()));
         assert_eq!((power_off.node_uuid.as_ref(), power_off.node_name.as_deref()), (Some(&node), Some("s1")));
-        assert_eq!(
-            power_off.summary,
-            "s1 is proven off by its BMC. The member was switched off and reads Off."
-        );
+        assert_eq!(power_off.summary, "s1 is fenced by its BMC. The member was powered off and reads Off.");
         let actual = evidence(power_off);
         // The audit row must explain the power-off by itself.
         for path in [
@@ -508,7 +505,7 @@ on_every_engine!(
         assert_eq!(store.record_restore(&stamp()).await.unwrap(), 3);
         assert!(!is_fenced().await, "it may have come back since the backup");
         let audited = lab.texts("SELECT summary FROM apelora_audit WHERE action = 'database.restored'").await;
-        assert!(matches!(&audited[..], [one] if one.ends_with("No longer proven off: dead.")), "{audited:?}");
+        assert!(matches!(&audited[..], [one] if one.ends_with("No longer fenced: dead.")), "{audited:?}");
         let deposed = leader.commit(watched("sent", 2)).await.result;
         assert_eq!(deposed, Err(CommitError::Deposed), "the worker was not stopped");
         let lease = store.lease().await.unwrap();
