@@ -70,8 +70,8 @@ fn headline(clock: PageTime, all: &Availability, days: u16) -> Headline {
     let WatchedPeriod { watched_secs, not_watched_secs, unknown_secs, .. } = *period;
     Headline::new(tone(all, period), availability_sentences(all, period)).with_rest(html! {
         p #watched {
-            "Of the last " (days) " days, Apelora watched " (format_downtime(watched_secs))
-            @if not_watched_secs > 0 { ", and was " b { "not watching for " (format_downtime(not_watched_secs)) } }
+            "Of the last " (days) " days, Apelora monitored " (format_downtime(watched_secs))
+            @if not_watched_secs > 0 { ", and was " b { "not monitoring for " (format_downtime(not_watched_secs)) } }
             "."
             @if unknown_secs > 0 { " Nothing is known about the time before " (clock.date_and_time(since)) "." }
         }

@@ -43,7 +43,7 @@ impl StepProgress {
             Self::Done => ("done", "done"),
             Self::InProgress => ("now-at", "in progress"),
             Self::Stuck => ("stuck", "stuck"),
-            Self::NeedsPerson => ("yours", "needs a person"),
+            Self::NeedsPerson => ("yours", "action required"),
             Self::Pending => ("to-come", "to come"),
         }
     }
@@ -131,7 +131,7 @@ fn steps(clock: Stopwatch<'_>, detail: &MemberDetail) -> Vec<FailureStep> {
         None => step(Failed, "Stopped answering", None),
     }];
     if let Some(at) = &detail.first_attempt_at {
-        steps.push(step(Done, "Still silent after the waiting time", Some(clock.at(at))));
+        steps.push(step(Done, "Still offline after the grace period", Some(clock.at(at))));
     }
     if let Some(proof) = current_proof(detail) {
         let proven_at = Some(clock.at(&proof.at));
@@ -139,7 +139,7 @@ fn steps(clock: Stopwatch<'_>, detail: &MemberDetail) -> Vec<FailureStep> {
             Some(ProofKind::PowerOff) => {
                 let sent = record.filter(|record| record.sent == Some(true));
                 if let Some(sent_at) = sent.and_then(|record| record.permit_at.as_deref()) {
-                    steps.push(step(Done, "Switched off", Some(clock.at(sent_at))));
+                    steps.push(step(Done, "Powered off", Some(clock.at(sent_at))));
                 }
                 steps.push(step(Done, "Its BMC reads Off", proven_at));
             }
@@ -150,15 +150,15 @@ fn steps(clock: Stopwatch<'_>, detail: &MemberDetail) -> Vec<FailureStep> {
                 }
                 steps.push(step(Done, "Its network lease ended", proven_at));
             }
-            Some(ProofKind::Person) => steps.push(step(Done, "Confirmed off by a person", proven_at)),
+            Some(ProofKind::Person) => steps.push(step(Done, "Fenced (confirmed manually)", proven_at)),
             Some(ProofKind::LeaseDead) => steps.push(step(Done, "Its storage lease ended", proven_at)),
-            None => steps.push(step(Done, "Proven off", proven_at)),
+            None => steps.push(step(Done, "Fenced", proven_at)),
         }
         steps.push(restart_step(clock, detail));
     } else {
         steps.push(fencing_step(detail));
         if detail.member.instances.restart > 0 {
-            steps.push(step(Pending, "Instances restart elsewhere", None));
+            steps.push(step(Pending, "Instances fail over", None));
         }
     }
     let progress = if detail.member.fenced { NeedsPerson } else { Pending };
@@ -166,7 +166,7 @@ fn steps(clock: Stopwatch<'_>, detail: &MemberDetail) -> Vec<FailureStep> {
     let repair = if detail.member.is_cut_off() {
         "You repair it; it sends nothing until it has rebooted"
     } else if detail.member.fenced {
-        "You repair it and switch it on"
+        "You repair it and power it on"
     } else {
         "You repair it"
     };
@@ -194,17 +194,17 @@ fn fencing_step(detail: &MemberDetail) -> FailureStep {
         Some(Way::PowerOff) | None => is_under_way && network_lease::is_barred(member),
     };
     match condition.state {
-        _ if is_barring => step(InProgress, "Being cut off: its network lease runs out", None),
+        _ if is_barring => step(InProgress, "Being fenced: its network lease is expiring", None),
         // An open record that has sent nothing may be one more attempt at a dead BMC.
         _ if is_under_way || open.is_some_and(|record| record.status == RecordStatus::Sent) => {
-            step(InProgress, "Being switched off", None)
+            step(InProgress, "Being fenced", None)
         }
         MemberState::Booting => step(InProgress, "Booting, or hanging", None),
-        _ if member.held => step(Stuck, "Locked, and not proven off", None),
+        _ if member.held => step(Stuck, "Locked, and not fenced", None),
         _ if condition.will_be_switched_off => {
             step(InProgress, format!("Is {} unless it comes back", expected_fencing_verb(member)), None)
         }
-        _ => step(Stuck, "Not proven off", None),
+        _ => step(Stuck, "Not fenced", None),
     }
 }
 
@@ -277,16 +277,16 @@ fn restart_step(clock: Stopwatch<'_>, detail: &MemberDetail) -> FailureStep {
             let at = clock.incident.and_then(|incident| incident.restarted_at.as_deref());
             let note = html! { @if let Some(at) = at { (clock.at(at)) br; } (restart_counts(&restarts)) };
             let is_only_moved = restarts.iter().all(|(instance, _)| has_plan(instance, PlanKind::Move));
-            let text = if is_only_moved { "Instances were moved" } else { "Instances run elsewhere" };
+            let text = if is_only_moved { "Instances were moved" } else { "Instances run on other servers" };
             step(StepProgress::Done, text, Some(note))
         }
         (_, 0) if needs_person && !can_move && !detail.instances.is_empty() => {
-            step(StepProgress::Stuck, "No instance can restart elsewhere", None)
+            step(StepProgress::Stuck, "No instance can fail over", None)
         }
-        _ if needs_person => step(StepProgress::Stuck, "Restarts elsewhere wait", note),
-        (_, 0) if is_expected => step(StepProgress::InProgress, "Instances restart elsewhere", None),
+        _ if needs_person => step(StepProgress::Stuck, "Restarts are waiting", note),
+        (_, 0) if is_expected => step(StepProgress::InProgress, "Instances fail over", None),
         (_, 0) => step(StepProgress::Done, "No instance had to restart", None),
-        _ => step(StepProgress::InProgress, "Instances restart elsewhere", note),
+        _ => step(StepProgress::InProgress, "Instances fail over", note),
     }
 }
 
@@ -316,8 +316,8 @@ fn evidence(clock: PageTime, detail: &MemberDetail) -> Option<Markup> {
         Way::PowerOff => record.first_off_at.as_deref()?,
         Way::Bar => {
             return (record.status == RecordStatus::Fenced).then(|| html! {
-                "Evidence: a majority of the servers has barred its " (record.target) ", and their promises to it have run out. "
-                @if !may_have_been_switched_off(detail) { "Nothing was switched off." }
+                "Evidence: a lease quorum has barred its " (record.target) ", and their promises to it have run out. "
+                @if !may_have_been_switched_off(detail) { "Nothing was powered off." }
             });
         }
     };
@@ -379,15 +379,15 @@ fn outcome_label(record: &FenceRecord) -> &'static str {
     match (record.way(), record.status.known()) {
         (Way::Bar, Some(RecordStatus::Intent)) => "a bar is being prepared",
         (Way::Bar, Some(RecordStatus::Sent)) => "the bar was sent",
-        (Way::Bar, Some(RecordStatus::Fenced)) => "proven cut off",
+        (Way::Bar, Some(RecordStatus::Fenced)) => "fenced",
         (Way::Bar, Some(RecordStatus::Failed)) => "the bar gave no proof",
         (Way::Bar, Some(RecordStatus::Refused)) => "not barred",
         (Way::PowerOff, Some(RecordStatus::Intent)) => "a power-off is being prepared",
         (Way::PowerOff, Some(RecordStatus::Sent)) => "the power-off was sent",
-        (Way::PowerOff, Some(RecordStatus::Fenced)) => "proven off",
+        (Way::PowerOff, Some(RecordStatus::Fenced)) => "fenced",
         (Way::PowerOff, Some(RecordStatus::Failed)) => "the power-off did not succeed",
-        (Way::PowerOff, Some(RecordStatus::Refused)) => "not switched off",
-        (_, Some(RecordStatus::Superseded)) => "confirmed off by a person first",
+        (Way::PowerOff, Some(RecordStatus::Refused)) => "not powered off",
+        (_, Some(RecordStatus::Superseded)) => "confirmed manually first",
         (_, None) => "another result",
     }
 }

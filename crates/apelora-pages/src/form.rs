@@ -96,24 +96,22 @@ impl FormAction {
             Self::Release => "Released.",
             Self::Cancel => "The window was cancelled.",
             Self::ConfirmOff => {
-                "Your confirmation is recorded. The server counts as off, and this page shows which instances restart."
+                "Your confirmation is recorded. The server is fenced, and this page shows which instances restart."
             }
             Self::Trust => "The BMC is trusted again.",
-            Self::EndBoot => "The server no longer counts as booting, so it may be switched off.",
+            Self::EndBoot => "The server no longer counts as booting, so it may be powered off.",
             Self::Dismiss => "The warning is dismissed.",
-            Self::StartWork => {
-                "The server is locked. Apelora does not switch it off before you end the work."
-            }
+            Self::StartWork => "The server is locked. Apelora does not power it off before you end the work.",
             Self::EndWork => {
                 "The work has ended. Once no power lock is left, Apelora may act on a failure of the server."
             }
-            Self::Enable => "Protection is enabled. The leading worker follows with its next pass.",
+            Self::Enable => "HA is enabled. The leading worker follows with its next pass.",
             Self::Disable => {
-                "Protection is disabled. No power-off and no restart begins, and a failure needs you."
+                "HA is disabled. No power-off and no restart begins, and a failure requires manual action."
             }
-            Self::AddTarget => "The target was added. Its row shows whether the first message arrives.",
-            Self::RemoveTarget => "The target was removed, with the messages that waited for it.",
-            Self::TestTarget => "The target has accepted the test message.",
+            Self::AddTarget => "The target was added. Its row shows whether the first notification arrives.",
+            Self::RemoveTarget => "The target was removed, with the notifications that waited for it.",
+            Self::TestTarget => "The target has accepted the test notification.",
             Self::Simulate => "Done. Within a minute or two, this page shows what Apelora does about it.",
         }
     }

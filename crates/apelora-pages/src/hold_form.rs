@@ -14,9 +14,9 @@ use crate::time_field::{time_field, with_zone};
 const EFFECTS: [(&str, &str); 3] = [
     (
         SCHEDULED_WINDOW,
-        "A scheduled window begins and ends by itself; without From, it begins now. Ironic then switches on a server \
-         that was on before, so work on hardware also needs a power lock. Any other hold stays until somebody releases \
-         it, and is only marked as overdue after Until.",
+        "A scheduled window begins and ends by itself; without From, it begins now. Ironic then powers on a server \
+         that was on before, so work on hardware also needs a power lock. Any other hold stays until somebody \
+         releases it, and is only marked as overdue after Until.",
     ),
     (POWER_LOCK, POWER_LOCK_EFFECT),
     (LEGAL_HOLD, "A legal hold needs a reference and has no end. Owners and lessees do not see its text."),

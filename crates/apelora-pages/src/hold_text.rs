@@ -9,12 +9,12 @@ use crate::text::{user_name, user_text};
 use crate::time_format::PageTime;
 
 /// What a power lock does, as a sentence.
-pub(crate) const POWER_LOCK_EFFECT: &str = "A power lock keeps Apelora from switching the server off. If a server \
-    of the cluster is proven off all the same, its instances can restart elsewhere. Beside Ironic, \
-    the lock also refuses other people's power and provisioning requests.";
+pub(crate) const POWER_LOCK_EFFECT: &str = "A power lock keeps Apelora from powering off the server. If a server of \
+    the cluster is fenced all the same, its instances can fail over. Beside Ironic, the lock also refuses other \
+    people's power and provisioning requests.";
 /// What follows from releasing a power lock.
-pub(crate) const POWER_LOCK_RELEASE: &str = "Without any power lock, others can switch and provision the server again. \
-    A server of the cluster can then be switched off if it does not answer, even while it boots.";
+pub(crate) const POWER_LOCK_RELEASE: &str = "Without any power lock, others can power-cycle and provision the server \
+    again. A server of the cluster can then be powered off if it does not answer, even while it boots.";
 /// What follows from releasing a legal hold.
 pub(crate) const LEGAL_HOLD_RELEASE: &str =
     "Without any legal hold, the node can be cleaned or deleted, which destroys its data.";

@@ -71,11 +71,11 @@ fn headline(page: &Incidents, filter: &IncidentFilter) -> Headline {
     let calm = if page.not_watched_secs.is_some() { Tone::Wait } else { Tone::Fine };
     let headline = match page.incidents.iter().filter(|incident| state(incident).0 == Tone::Wrong).count() {
         _ if !filter.marker.is_empty() => return Headline::new(Tone::Off, format!("Older incidents{of}")),
-        0 if page.not_watched_since.is_some() => Headline::new(Tone::Wrong, "The cluster is not watched.")
+        0 if page.not_watched_since.is_some() => Headline::new(Tone::Wrong, "The cluster is not monitored.")
             .with_detail("An incident may be going on. The Servers page says what is wrong."),
         _ if page.incidents.is_empty() => Headline::new(calm, format!("No incident{of} is recorded."))
             .with_detail(
-                "An incident begins when a server or the cluster stops answering outside planned work.",
+                "An incident begins when a server or the cluster stops answering outside planned maintenance.",
             ),
         0 if page.next.is_some() => {
             Headline::new(calm, format!("None of the latest incidents{of} is going on."))
@@ -86,7 +86,7 @@ fn headline(page: &Incidents, filter: &IncidentFilter) -> Headline {
     };
     match page.not_watched_secs.map(format_downtime) {
         Some(time) => headline.with_detail(format!(
-            "Apelora was not watching for {time} of the last 30 days, so an incident may be missing."
+            "Apelora was not monitoring for {time} of the last 30 days, so an incident may be missing."
         )),
         None => headline,
     }

@@ -108,7 +108,7 @@ fn headline(status: &Status, all: &Instances) -> Headline {
             Headline::new(Tone::Wrong, "This is the last known state, and it may be outdated.")
         }
         0 => Headline::new(verdict::tone(status), of_all(protected, "protected"))
-            .with_detail("If its server fails, a protected instance moves to another one without a person."),
+            .with_detail("If its server fails, a protected instance moves to another one automatically."),
         down => Headline::new(verdict::tone(status), of_all(down, "down")),
     }
 }
@@ -137,7 +137,7 @@ pub(crate) fn card(status: &Status, all: &Instances, name: &str) -> Markup {
             h2 { "Its instances" }
             @match matching.chunks(PAGE_SIZE).next() {
                 Some(visible) => (table(status, all, visible, false)),
-                None => p.quiet { @if all.current { "No instance is on it." } @else { "Not known." } },
+                None => p.quiet { @if all.current { "No instance is on it." } @else { "Unknown." } },
             }
             @if matching.len() > PAGE_SIZE { p { a href=(filter.url("")) { "All " (matching.len()) " instances" } } }
         }
@@ -176,7 +176,7 @@ fn activity(status: &Status, instance: &PlacedInstance) -> Markup {
         }
         Some(Activity::Down) => badge(Tone::Wrong, "Down"),
         Some(Activity::Error) => badge(Tone::Wrong, "Error"),
-        Some(Activity::Unknown) | None => badge(Tone::Wait, "Not known"),
+        Some(Activity::Unknown) | None => badge(Tone::Wait, "Unknown"),
     }
 }
 

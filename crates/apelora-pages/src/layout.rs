@@ -5,6 +5,7 @@ use maud::{DOCTYPE, Markup, html};
 use strum::VariantArray;
 use time::PrimitiveDateTime;
 
+use crate::cluster_summary;
 use crate::form::{FlashMessage, Form, FormAction};
 use crate::text::user_name;
 use crate::time_format::PageTime;
@@ -72,6 +73,8 @@ pub struct Viewer {
     pub form: Form,
     /// The verdict for the title of the browser's tab. `None` if the user may not see it.
     pub verdict: Option<String>,
+    /// The cluster summary as HTML. It is empty without a cluster, and if the user may not read the status.
+    pub cluster_summary: Markup,
     /// The findings of a site without a cluster, which the Holds page shows in place of the Servers page.
     /// `None` if there is a cluster.
     pub findings_on_holds: Option<Vec<Finding>>,
@@ -88,6 +91,7 @@ impl Viewer {
             notice: None,
             form: Form::default(),
             verdict: None,
+            cluster_summary: Markup::default(),
             findings_on_holds: None,
         }
     }
@@ -101,8 +105,8 @@ impl Viewer {
             self.sections.retain(|section| !section.is_about_cluster());
             return Self { findings_on_holds: Some(status.findings.clone()), ..self };
         }
-        let verdict = status.map_or("The state of the servers is not known.", Status::title);
-        Self { verdict: Some(verdict.to_owned()), ..self }
+        let verdict = status.map_or("The state of the servers is unknown.", Status::title);
+        Self { verdict: Some(verdict.to_owned()), cluster_summary: cluster_summary::render(status), ..self }
     }
 
     /// Returns the form that the user submitted for `action`, if the submission was refused.
@@ -155,6 +159,7 @@ impl Viewer {
                             }
                         }
                     }
+                    (self.cluster_summary)
                     main #main { (FlashMessage::render(self.notice.as_ref())) (content) }
                     footer {
                         a href="/ui/docs/" { "Documents" }

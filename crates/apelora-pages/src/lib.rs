@@ -8,6 +8,7 @@ mod audit;
 mod audit_text;
 mod availability;
 mod capacity;
+mod cluster_summary;
 mod documents;
 mod failure_actions;
 mod failure_timeline;

@@ -166,6 +166,8 @@ async function fetchAndPatch() {
     localize(page);
     title = page.title;
     update(document.getElementById("main"), page.getElementById("main"));
+    const [summary, freshSummary] = [document, page].map((root) => root.getElementById("cluster"));
+    if (summary && freshSummary) update(summary, freshSummary);
     showLiveStatus(true);
   } catch {
     showLiveStatus(false);

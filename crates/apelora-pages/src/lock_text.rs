@@ -6,19 +6,21 @@ use maud::{Markup, html};
 use crate::layout::Section;
 use crate::member_state::is_alive;
 
-/// Names what Apelora does to `member` if it fails: "switched off", "cut off", or both.
+const BY_LEASE: &str = "fenced by its network lease";
+
+/// Names what Apelora does to `member` if it fails, such as "fenced by its BMC".
 pub const fn fencing_verb(member: &Member) -> &'static str {
     match (&member.provider, &member.network_lease) {
-        (_, None) => "switched off",
-        (None, Some(_)) => "cut off",
-        (Some(_), Some(_)) => "switched off or cut off",
+        (_, None) => "fenced by its BMC",
+        (None, Some(_)) => BY_LEASE,
+        (Some(_), Some(_)) => "fenced by its BMC or its network lease",
     }
 }
 
 /// Names what Apelora is about to do to a failed `member`. A BMC whose latest reading has failed does not count.
 pub(crate) fn expected_fencing_verb(member: &Member) -> &'static str {
     let has_bmc_failed = member.check.as_ref().is_some_and(|check| !check.good);
-    if has_bmc_failed && member.network_lease.is_some() { "cut off" } else { fencing_verb(member) }
+    if has_bmc_failed && member.network_lease.is_some() { BY_LEASE } else { fencing_verb(member) }
 }
 
 /// Renders the effect of a lock. It mentions only the means that the server has.
@@ -27,21 +29,21 @@ pub(crate) fn effect(member: &Member) -> Markup {
     html! {
         "While it is locked, Apelora does not "
         @match (has_bmc, lease) {
-            (_, None) => "switch it off. ",
+            (_, None) => "power it off. ",
             (false, Some(_)) => "bar it. ",
-            (true, Some(_)) => "switch it off or bar it. ",
+            (true, Some(_)) => "power it off or bar it. ",
         }
         @if member.fenced {
             "The lock does not undo the proof, and stops no restart."
         } @else {
             @if !is_alive(member) && lease.is_some_and(|lease| !lease.is_released) {
-                "If it has lost its network while it was armed, its valve still closes. "
+                "If it has lost its network while it was armed, it still isolates itself. "
             }
-            b { "Its instances can still restart elsewhere" }
-            ", but only once it is proven off: for example, when "
-            @if has_bmc { "its BMC has read Off for a minute" } @else { "a person confirms that" }
+            b { "Its instances can still fail over" }
+            ", but only once it is fenced: for example, when "
+            @if has_bmc { "its BMC has read Off for a minute" } @else { "an administrator confirms that" }
             ". To prevent every restart, "
-            a href={ (Section::Settings.url()) "#protection" } { "disable protection for the whole cluster" } "."
+            a href={ (Section::Settings.url()) "#protection" } { "disable HA for the whole cluster" } "."
         }
     }
 }

@@ -1,13 +1,11 @@
 //! The status badge of a server: a short label, a colour and a shape.
 
-use apelora_api::{Finding, Member, Status};
-use apelora_fencing::ReasonCode;
+use apelora_api::{Finding, Member, Severity, Status};
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_status::condition::MemberState;
 use maud::{Markup, html};
 
-use crate::network_lease;
-use crate::text::sentence;
+use crate::text::{capitalize, sentence};
 
 /// The severity of a status, which determines its colour and shape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
@@ -30,36 +28,28 @@ impl Tone {
     }
 }
 
+impl From<Severity> for Tone {
+    fn from(severity: Severity) -> Self {
+        match severity {
+            Severity::Good => Self::Fine,
+            Severity::Neutral => Self::Off,
+            Severity::Warning => Self::Wait,
+            Severity::Critical => Self::Wrong,
+        }
+    }
+}
+
 /// Renders a label with the colour and shape for `tone`.
 pub(crate) fn badge(tone: Tone, label: &str) -> Markup {
     html! { span.state.(tone.class()) { (label) } }
 }
 
 /// Returns the severity and label of a server's status badge.
-pub(crate) fn tone_and_label(status: &Status, member: &Member) -> (Tone, &'static str) {
-    let (tone, label) = match member.condition.state {
-        MemberState::NotProvenOff => (Tone::Wrong, "Not proven off"),
-        MemberState::ProvenOff | MemberState::RestartingElsewhere if member.is_cut_off() => {
-            (Tone::Off, "Cut off")
-        }
-        MemberState::ProvenOff | MemberState::RestartingElsewhere => (Tone::Off, "Off"),
-        MemberState::BeingSwitchedOff if network_lease::is_barred(member) => (Tone::Wait, "Being cut off"),
-        MemberState::BeingSwitchedOff => (Tone::Wait, "Being switched off"),
-        MemberState::Silent if still_runs(member) => (Tone::Wait, "Silent, still runs"),
-        MemberState::Silent if is_in_evacuation(member) => (Tone::Wait, "Silent, evacuated"),
-        MemberState::Silent => (Tone::Wait, "Silent"),
-        MemberState::Booting => (Tone::Wait, "Booting"),
-        MemberState::Locked if has_failed(status, member) => (Tone::Wait, "Silent, locked"),
-        MemberState::Locked if is_only_shutting_down(member) => (Tone::Wait, "Shutting down"),
-        MemberState::Locked if is_alive(member) => (Tone::Wait, "Planned work"),
-        MemberState::Locked => (Tone::Wait, "Silent, planned work"),
-        MemberState::Evacuated => (Tone::Wait, "Evacuated"),
-        MemberState::Unknown => (Tone::Wait, "Not known"),
-        MemberState::NotAMember => (Tone::Off, "Removed"),
-        MemberState::Healthy | MemberState::Unprotected => (Tone::Fine, "Running"),
-    };
+pub(crate) fn tone_and_label(status: &Status, member: &Member) -> (Tone, String) {
+    let state = member.shown_state();
+    let tone = Tone::from(state.severity());
     let is_urgent = tone != Tone::Fine && status.findings_about(&member.name).any(Finding::is_urgent);
-    (if is_urgent { Tone::Wrong } else { tone }, label)
+    (if is_urgent { Tone::Wrong } else { tone }, capitalize(state.label()))
 }
 
 /// Returns the sentence that explains the member's condition.
@@ -67,16 +57,6 @@ pub(crate) fn explanation(member: &Member) -> String {
     // An older leader has no brief form.
     let whole = Some(&member.condition.sentence).filter(|_| !member.has_work_lock());
     member.condition.brief.as_ref().or(whole).map(|clause| sentence(clause)).unwrap_or_default()
-}
-
-/// Whether the cluster lists the member as Evacuated, Evacuating or Restoring.
-const fn is_in_evacuation(member: &Member) -> bool {
-    matches!(member.status, Some(ListedStatus::Moved(_)))
-}
-
-/// Whether the member is Offline, but is left on because it shows signs of life.
-fn still_runs(member: &Member) -> bool {
-    member.condition.reason.as_deref() == Some(ReasonCode::StillRuns.as_str())
 }
 
 /// Whether the member's shutdown lock is its only power lock.

@@ -24,12 +24,25 @@ pub(crate) fn valve(lease: &NetworkLease) -> Markup {
         (Some(OpenEnum::Known(Valve::Releasing)), _) => (Tone::Wait, "Releasing"),
         (Some(OpenEnum::Known(Valve::Closed)), _) => (Tone::Wrong, "Closed"),
         (Some(OpenEnum::Known(Valve::HoldsIncus)), _) => (Tone::Wrong, "Holds Incus back"),
-        (Some(OpenEnum::Known(Valve::OpenedByHand)), _) => (Tone::Wait, "Opened by hand"),
+        (Some(OpenEnum::Known(Valve::OpenedByHand)), _) => (Tone::Wait, "Opened manually"),
         (Some(OpenEnum::Known(Valve::NotEnrolled)), _) => (Tone::Wait, "Not enrolled"),
         (Some(OpenEnum::Other(name)), _) => (Tone::Wait, name.as_str()),
-        (None, _) => (Tone::Wait, "Not known"),
+        (None, _) => (Tone::Wait, "Unknown"),
     };
     badge(tone, label)
+}
+
+/// Renders whether the server would isolate itself after a failure.
+pub(crate) fn self_fencing(lease: &NetworkLease) -> Markup {
+    match lease.valve.as_ref().and_then(OpenEnum::known) {
+        _ if lease.is_barred() => badge(Tone::Off, "Barred"),
+        Some(Valve::Closed | Valve::Barred) => badge(Tone::Wrong, "Isolated"),
+        Some(Valve::HoldsIncus) => badge(Tone::Wrong, "Incus waits for the lease"),
+        None => badge(Tone::Wait, "Unknown"),
+        Some(_) if lease.unarmed.is_none() => badge(Tone::Fine, "Armed"),
+        Some(_) if lease.is_released => badge(Tone::Off, "Released"),
+        Some(_) => badge(Tone::Wait, "Not ready"),
+    }
 }
 
 /// Tells a person who works on a running server whether its cables may be pulled.

@@ -1,5 +1,6 @@
 //! The page of one server.
 
+use apelora_api::ServerState;
 use apelora_api::{
     Finding, FindingCode, Incident, Instances, Level, MaintenanceEntry, Member, MemberDetail, Objection,
     ObjectionCode, PastState, PowerLock, Status,
@@ -133,48 +134,28 @@ fn headline(status: &Status, detail: &MemberDetail) -> Headline {
     let member = &detail.member;
     let name = &member.name;
     if !detail.leader.current {
-        let title = format!("The state of {name} is not known: nobody watches the servers.");
+        let title = format!("{name} is in an unknown state: no worker is monitoring the servers.");
         return Headline::new(Tone::Wrong, title).with_detail(detail.leader.sentence.as_str());
     }
     let (tone, _) = member_state::tone_and_label(status, member);
-    let title = match member.condition.state {
-        MemberState::Healthy | MemberState::Unprotected => {
-            return match status.server(name) {
-                _ if status.findings_about(name).any(Finding::is_urgent) => {
-                    Headline::new(Tone::Wrong, format!("{name} runs, but you are needed."))
-                }
-                Some(server) if server.protected => {
-                    Headline::new(tone, format!("{name} runs and is protected."))
-                }
-                _ => Headline::new(Tone::Wait, format!("{name} runs, but is not protected.")),
-            };
+    let server = status.server(name);
+    let state = member.shown_state();
+    let sentence = server.map(|server| server.sentence.clone()).filter(|sentence| !sentence.is_empty());
+    let title = sentence.unwrap_or_else(|| format!("{name} is {}.", state.label()));
+    let is_urgent = status.findings_about(name).any(Finding::is_urgent);
+    let headline = match state {
+        _ if is_urgent => Headline::new(Tone::Wrong, format!("{title} Action required.")),
+        ServerState::Online if server.is_some_and(|server| server.protected) => {
+            Headline::new(tone, format!("{name} is online and protected."))
         }
-        MemberState::NotAMember => return Headline::new(tone, format!("{name} is not in the cluster.")),
-        MemberState::Locked if is_alive(member) && member.has_work_lock() => {
-            return Headline::new(tone, format!("{name} runs. It is in planned work."));
-        }
-        MemberState::Locked | MemberState::Silent if member.held && has_failed(status, member) => {
-            "is silent and locked"
-        }
-        MemberState::Locked if is_only_shutting_down(member) => "shuts down or restarts",
-        MemberState::Locked if is_alive(member) => "is in planned work",
-        MemberState::Locked | MemberState::Silent if member.held => "is silent during planned work",
-        MemberState::Locked | MemberState::Silent => "is silent",
-        MemberState::NotProvenOff if failure_timeline::may_have_been_switched_off(detail) => {
-            "is silent and not proven off"
-        }
-        MemberState::NotProvenOff => "is silent and was not switched off",
-        MemberState::ProvenOff | MemberState::RestartingElsewhere if member.is_cut_off() => "is cut off",
-        MemberState::ProvenOff | MemberState::RestartingElsewhere => "is off",
-        MemberState::BeingSwitchedOff if network_lease::is_barred(member) => "failed and is being cut off",
-        MemberState::BeingSwitchedOff => "failed and is being switched off",
-        MemberState::Booting => "may be booting",
-        MemberState::Evacuated => "is evacuated",
-        MemberState::Unknown => "is in a state that is not known",
+        ServerState::Online => Headline::new(Tone::Wait, format!("{name} is online, but not protected.")),
+        _ => Headline::new(tone, title),
     };
-    let headline = Headline::new(tone, format!("{name} {title}."));
-    // The timeline and the findings say what became of the instances.
-    if member.fenced { headline } else { headline.with_detail(member_state::explanation(member)) }
+    // The finding about a failure has the same explanation.
+    let has_finding = status.findings_about(name).any(|it| it.code == member.condition.state.as_str());
+    let is_plain = matches!(state, ServerState::Online | ServerState::Fenced | ServerState::NotAMember)
+        || (is_alive(member) && !is_only_shutting_down(member));
+    if has_finding || is_plain { headline } else { headline.with_detail(member_state::explanation(member)) }
 }
 
 /// Whether the server's instances can restart only after an operator confirms that the server is off.
@@ -216,7 +197,7 @@ fn confirmation(viewer: &Viewer, detail: &MemberDetail) -> Markup {
     html! {
         p {
             "You pulled its power cables, or you see that it has no power."
-            @if member.instances.restart > 0 { " Then its instances can restart elsewhere." }
+            @if member.instances.restart > 0 { " Then its instances can fail over." }
             @if detail.leader.dry_run == Some(true) { " Nothing restarts before the dry run ends." }
         }
         @if viewer.refused_form(FormAction::ConfirmOff, None).is_some() {
@@ -236,20 +217,19 @@ fn confirmation_form(viewer: &Viewer, member: &Member) -> Markup {
     let refused = viewer.refused_form(FormAction::ConfirmOff, None);
     let power = member.power.as_ref().filter(|power| power.state.known().is_some_and(PowerState::is_running));
     let (restart, danger) = match member.instances.restart {
-        1 => ("Its instance can then restart elsewhere.".to_owned(), "it runs twice, and its"),
-        number => (
-            format!("Its {} can then restart elsewhere.", count(number, "instance")),
-            "they run twice, and their",
-        ),
+        1 => ("Its instance can then fail over.".to_owned(), "it runs twice, and its"),
+        number => {
+            (format!("Its {} can then fail over.", count(number, "instance")), "they run twice, and their")
+        }
     };
     html! {
         p {
             @if member.instances.restart == 0 {
-                "None of its instances restarts elsewhere."
+                "None of its instances fails over."
             } @else {
                 (restart) " If " (name) " still runs, " (danger) " " b { "data can be destroyed" } "."
             }
-            " This switches nothing off."
+            " This powers nothing off."
         }
         form.stack method="post" {
             input type="hidden" name="incarnation" value=(member.incarnation);
@@ -282,7 +262,7 @@ fn dismiss_card(viewer: &Viewer, member: &Member) -> Markup {
             details #dismiss open[refused.is_some()] data-keep[refused.is_some()] {
                 summary { "Dismiss the warning" }
                 p {
-                    "Look at the processes on " (member.name) " itself: Incus does not list a copy that was left behind. "
+                    "Check the processes on " (member.name) " itself: Incus does not list a copy that was left behind. "
                     "The warning ends by itself when the server reboots."
                 }
                 form.row method="post" {
@@ -301,7 +281,7 @@ fn end_boot_card(viewer: &Viewer, member: &Member) -> Markup {
         section #boot.card {
             details #end-boot open[refused.is_some()] data-keep[refused.is_some()] {
                 summary { "It hangs and does not boot" }
-                p { "Then " (member.name) " counts as failed. It can be " (fencing_verb(member)) ", so that its instances can restart elsewhere." }
+                p { "Then " (member.name) " counts as failed. It can be " (fencing_verb(member)) ", so that its instances can fail over." }
                 form.row method="post" {
                     (text_field(refused, "reason", "How do you know?", "its console shows a firmware error"))
                     (submit(FormAction::EndBoot, "", "It does not boot"))
@@ -326,7 +306,7 @@ fn planned_work_card(
     html! {
         @if member.has_work_lock() || may_begin {
             section #work.card {
-                h2 { @if has_failed(status, member) { "Power lock" } @else { "Planned work" } }
+                h2 { @if has_failed(status, member) { "Power lock" } @else { "Planned maintenance" } }
                 @for lock in member.work_locks() {
                     @let PowerLock { entry_uuid, reason, asserted_at, until, overdue, .. } = lock;
                     div.lock id=(format!("lock-{entry_uuid}")) {
@@ -375,7 +355,8 @@ fn start_work_form(viewer: &Viewer, status: &Status, detail: &MemberDetail) -> M
         details #begin-work open[refused.is_some()] data-keep[refused.is_some()] {
             summary { "Begin work on " (member.name) }
             @if member.has_work_lock() {
-                p { "You get a lock of your own, which stays when the others end their work. Agree with them before you switch it." }
+                p { "You get a lock of your own, which stays when the others end their work. Agree with them before \
+                     you change its power state." }
             } @else {
                 (work_safety(status, detail))
                 p { "Apelora does not power it off before you end the work." }
@@ -385,7 +366,7 @@ fn start_work_form(viewer: &Viewer, status: &Status, detail: &MemberDetail) -> M
             }
             @if is_alive(member) {
                 p.quiet {
-                    "Its instances stop with the server, and can restart elsewhere once it is proven off. "
+                    "Its instances stop with the server, and can fail over once it is fenced. "
                     "This command first moves away those that can move: "
                     code { "apelora member work start " (shell_quote(&member.name)) " --reason WHY --evacuate" }
                 }
@@ -474,7 +455,7 @@ fn bmc_card(viewer: &Viewer, detail: &MemberDetail, may_trust: bool) -> Markup {
         return html! {
             section #bmc.card {
                 h2 { "BMC" }
-                p { "The BMC map does not name one, so this server is never switched off." }
+                p { "The BMC map does not name one, so this server is never powered off." }
             }
         };
     };

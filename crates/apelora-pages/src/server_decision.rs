@@ -27,13 +27,13 @@ pub(crate) fn card(clock: PageTime, detail: &MemberDetail) -> Markup {
                 p { (note) }
                 (guards::list(&detail.guards, obvious))
             } @else if let Some(reason) = bmc_failure {
-                h2 { "Why it is not proven off" }
+                h2 { "Why it is not fenced" }
                 p { b { (prose(reason.sentence())) } }
                 p.quiet { (prose(&reason.remedy_for(&member.name))) }
                 // These two alternate with each retry.
                 (guards::list(&detail.guards, &[Guard::Single, Guard::BmcPause]))
             } @else {
-                h2 { "Why it is not switched off" }
+                h2 { "Why it is not fenced" }
                 @if detail.leader.dry_run == Some(true) { p { b { "The worker is in a dry run." } } }
                 (guards::list(&detail.guards, &[]))
             }
@@ -55,18 +55,18 @@ fn outlook(member: &Member) -> Option<(String, &'static [Guard])> {
             &[Proof, Loop, Offline, Single, Mapping, BmcPause],
         )
     } else if member.fenced {
-        ("It is proven off, so it needs no further power-off.", &[Proof, Loop, Offline, Single, BmcPause])
+        ("It is fenced, so it needs no further power-off.", &[Proof, Loop, Offline, Single, BmcPause])
     } else if is_under_way && network_lease::is_barred(member) {
         ("Its boot is barred, and its network lease is running out.", &[Single, Mapping, BmcPause])
     } else if is_under_way {
-        ("It is being switched off.", &[Single])
+        ("It is being fenced.", &[Single])
     } else if is_alive(member) && !member.protected_by.is_empty() {
         // Without a BMC, the network lease protects it.
-        ("It runs, so it is not switched off.", &[Offline, Mapping])
+        ("It is online, so it is not fenced.", &[Offline, Mapping])
     } else if is_alive(member) {
-        ("It runs, so it is not switched off.", &[Offline])
+        ("It is online, so it is not fenced.", &[Offline])
     } else if member.held {
-        ("It is locked, so it is not switched off.", &[PowerLock, Offline])
+        ("It is locked, so it is not powered off.", &[PowerLock, Offline])
     } else if member.condition.will_be_switched_off {
         // The guard `offline` counts from the first listing as Offline, and the rest of the page from the last answer.
         let note = format!("It is {} unless it comes back.", expected_fencing_verb(member));

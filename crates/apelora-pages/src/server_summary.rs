@@ -33,8 +33,8 @@ pub(crate) fn card(clock: PageTime, status: &Status, server: &ServerStatus, memb
         section #summary.card {
             h2.unseen { "Summary" }
             dl.summary {
-                div { dt { "State" } dd { (badge(tone, label)) } }
-                div { dt { "Protection" } dd { (verdict::protection(server)) } }
+                div { dt { "State" } dd { (badge(tone, &label)) } }
+                div { dt { "HA" } dd { (verdict::protection(server)) } }
                 div {
                     dt { "Instances" }
                     dd { (server.instances) @if !server.immovable.is_empty() { span.quiet { "; " (immovable(server)) } } }

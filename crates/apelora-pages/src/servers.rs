@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use apelora_api::{
-    AuditRow, Finding, FindingCode, Incident, Leader, LeaderState, Member, MemberDetail, Members, PastState,
-    ServerStatus, Status,
+    AuditRow, Finding, FindingCode, Incident, Member, MemberDetail, Members, PastState, ServerStatus, Status,
 };
 use maud::{Markup, html};
 
@@ -83,25 +82,11 @@ pub fn servers(viewer: &Viewer, page: &ServersPage<'_>) -> String {
         (verdict::notes(&findings, None))
         (state_timeline::card(&members.leader, page.past_states, page.span))
         (recent_events::card(clock, page.audit_rows))
-        @let leader = html! { p.quiet { (prose(&leader_summary(&members.leader))) } };
         @if members.leader.problem.is_some() {
-            details #worker-errors { summary { "The worker's errors" } (leader) }
-        } @else { (leader) }
+            details #worker-errors { summary { "The worker's errors" } p.quiet { (prose(&members.leader.sentence)) } }
+        }
     };
     viewer.page(Some(Section::Servers), "Servers", &content)
-}
-
-/// Returns a sentence that names the leader. If the leader is not working normally, returns the API's
-/// explanation instead.
-fn leader_summary(leader: &Leader) -> String {
-    let is_healthy =
-        leader.current && leader.state.known() == Some(LeaderState::Leading) && leader.problem.is_none();
-    match &leader.worker {
-        Some(worker) if is_healthy && leader.dry_run != Some(true) => {
-            format!("Worker {worker} watches the servers.")
-        }
-        _ => leader.sentence.clone(),
-    }
 }
 
 /// Renders a grid with one cell per server. Failed servers come first, and in a large cluster all that have problems.
@@ -131,7 +116,7 @@ fn server_grid(status: &Status, members: &[Member]) -> Markup {
             }
             @for (cause, group) in &by_cause {
                 ul.fleet.small.wait aria-label="Servers that are not protected" { @for server in group { (square(server)) } }
-                p.quiet { (group.len()) " servers run, and are not protected: " (prose(cause)) }
+                p.quiet { (group.len()) " servers are online, and not protected: " (prose(cause)) }
             }
             @if !small.is_empty() {
                 ul.fleet.small aria-label="Protected servers" { @for (server, _) in &small { (square(server)) } }
@@ -160,14 +145,17 @@ fn cell(status: &Status, server: &ServerStatus, member: &Member) -> Markup {
     let cell_tone = if tone == Tone::Fine && !server.protected { Tone::Wait } else { tone };
     html! {
         a.(cell_tone.class()).failed[member_state::has_failed(status, member)] href=(server_url(&server.name)) title=(member_state::explanation(member)) {
-            span.name { span { (server.name) } (badge(tone, label)) }
+            span.name { span { (server.name) } (badge(tone, &label)) }
             // The badge of a failed server says more than that it is not protected.
-            @if !member_state::has_failed(status, member) { span.line { (verdict::protection(server)) } }
+            @if !member_state::has_failed(status, member) {
+                // The findings above the grid have the cause.
+                span.line { @if server.protected { (verdict::protection(server)) } @else { "Not protected" } }
+            }
             span.line.quiet {
                 (count(server.instances, "instance"))
                 @if !server.immovable.is_empty() { "; " (immovable(server)) }
             }
-            @if let Some(lease) = &member.network_lease { span.line { "Valve: " (network_lease::valve(lease)) } }
+            @if let Some(lease) = &member.network_lease { span.line { "Self-fencing: " (network_lease::self_fencing(lease)) } }
             @if let Some((tone, health)) = bad_health(server).filter(|_| member.status.is_some()) { span.line { "Hardware health: " (badge(tone, health)) } }
         }
     }

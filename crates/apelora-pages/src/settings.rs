@@ -77,8 +77,8 @@ fn headline(settings: &Settings) -> Headline {
     let valid = format!("The BMC map is valid and names the BMCs of {entries}.");
     let (tone, title) = match map.condition.known() {
         Some(MapCondition::Valid) => (Tone::Fine, valid.as_str()),
-        Some(MapCondition::None) => (Tone::Wait, "There is no BMC map, so no server is ever switched off."),
-        _ => (Tone::Wrong, "The BMC map is invalid. No server is switched off until it is corrected."),
+        Some(MapCondition::None) => (Tone::Wait, "There is no BMC map, so no server is ever powered off."),
+        _ => (Tone::Wrong, "The BMC map is invalid. No server is powered off until it is corrected."),
     };
     let problems = map.problem.iter().chain(&map.warnings);
     problems.fold(Headline::new(tone, title), |headline, problem| headline.with_detail(sentence(problem)))

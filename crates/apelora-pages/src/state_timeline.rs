@@ -73,13 +73,13 @@ struct Segment {
 /// Returns the CSS class and label for a state, or `None` if the state is not drawn.
 const fn class_and_label(state: MemberState) -> Option<(&'static str, &'static str)> {
     match state {
-        MemberState::Healthy | MemberState::Unprotected => Some(("fine", "running")),
+        MemberState::Healthy | MemberState::Unprotected => Some(("fine", "online")),
         MemberState::Evacuated | MemberState::Locked => Some(("work", "locked or evacuated")),
         MemberState::Silent | MemberState::Booting | MemberState::BeingSwitchedOff => {
-            Some(("wait", "silent"))
+            Some(("wait", "offline"))
         }
-        MemberState::NotProvenOff => Some(("wrong", "not proven off")),
-        MemberState::ProvenOff | MemberState::RestartingElsewhere => Some(("off", "off or cut off")),
+        MemberState::NotProvenOff => Some(("wrong", "not fenced")),
+        MemberState::ProvenOff | MemberState::RestartingElsewhere => Some(("off", "fenced")),
         MemberState::Unknown | MemberState::NotAMember => None,
     }
 }
@@ -135,7 +135,7 @@ pub(crate) fn card(leader: &Leader, states: &[PastState], span: Option<TimelineS
                         }
                     }
                     p.key {
-                        @for (class, label) in [("fine", "running"), ("wait", "silent"), ("wrong", "not proven off"), ("off", "off or cut off"), ("work", "locked or evacuated")] {
+                        @for (class, label) in [("fine", "online"), ("wait", "offline"), ("wrong", "not fenced"), ("off", "fenced"), ("work", "locked or evacuated")] {
                             span { i.(class) {} (label) }
                         }
                     }

@@ -19,17 +19,17 @@ pub(crate) fn card(viewer: &Viewer, settings: &Settings, permissions: SettingsPe
                 @match dry_run {
                     Some(false) => {
                         (badge(Tone::Fine, "Enabled")) " If " a href=(Section::Servers.url()) { "a protected server" }
-                        " fails, Apelora restarts its movable instances elsewhere."
+                        " fails, Apelora restarts its movable instances on other servers."
                     }
-                    Some(true) => { (badge(Tone::Wait, "Dry run")) " Nothing is switched off or restarted." }
-                    None => { (badge(Tone::Wrong, "Not known")) " No leading worker has reported lately." }
+                    Some(true) => { (badge(Tone::Wait, "Dry run")) " Nothing is powered off or restarted." }
+                    None => { (badge(Tone::Wrong, "Unknown")) " No leading worker has reported lately." }
                 }
             }
             @if permissions.enable && dry_run != Some(false) {
-                (form(viewer, FormAction::Enable, "Enable protection", "A server that has failed already may be switched off at once."))
+                (form(viewer, FormAction::Enable, "Enable HA", "A server that has failed already may be powered off at once."))
             }
             @if permissions.disable && dry_run != Some(true) {
-                (form(viewer, FormAction::Disable, "Disable protection", "Until somebody enables it again, every failure needs a person."))
+                (form(viewer, FormAction::Disable, "Disable HA", "Until somebody enables it again, every failure requires manual action."))
             }
         }
     }

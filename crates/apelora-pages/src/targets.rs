@@ -24,15 +24,16 @@ pub fn new_target(form: &Form) -> Option<NewTarget> {
         from: optional(form.get("from")),
         to: form.get("to").split([',', ';']).map(str::trim).filter_map(optional).collect(),
         only_needs_person: !form.get("only_needs_person").is_empty(),
+        dedup_prefix: None,
     })
 }
 
 pub(crate) fn card(viewer: &Viewer, targets: &[Target], permissions: SettingsPermissions) -> Markup {
     html! {
         section #targets.card {
-            h2 { "Targets of messages" }
+            h2 { "Notification targets" }
             @if targets.is_empty() {
-                p { (badge(Tone::Wait, "None")) " Nobody gets messages." }
+                p { (badge(Tone::Wait, "None")) " Nobody is notified." }
             } @else {
                 table.stacked {
                     thead { tr { th { "Target" } th { "Kind" } th { "Gets" } th { "Delivery" } th { span.unseen { "Actions" } } } }
@@ -48,7 +49,7 @@ fn row(clock: PageTime, target: &Target, permissions: SettingsPermissions) -> Ma
     let name = &target.name;
     let gets = match target.only_needs_person {
         _ if target.kind == TargetKind::Heartbeat => "a sign of life",
-        true => "what needs a person",
+        true => "what requires action",
         false => "everything",
     };
     html! {
@@ -95,15 +96,15 @@ fn add_form(viewer: &Viewer) -> Markup {
                         }
                     }
                 }
-                label { "Address. It is a secret, and is never shown again" input name="address" placeholder="https://… or smtps://user@host" required; }
-                label { "Password for mail, token for ntfy or a heartbeat, signing key for json" input type="password" name="password" autocomplete="one-time-code"; }
+                label { "Address (optional for pagerduty). It is a secret, and is never shown again" input name="address" placeholder="https://… or smtps://user@host"; }
+                label { "Password for email, token for ntfy or a heartbeat, signing key for json, routing key for pagerduty" input type="password" name="password" autocomplete="one-time-code"; }
                 label { "Name, if not that of its kind" input name="name" value=(typed("name")); }
-                label { "For mail: the recipients, separated by commas" input name="to" value=(typed("to")); }
-                label { "For mail: the sender, if not the first recipient" input name="from" value=(typed("from")); }
+                label { "For email: the recipients, separated by commas" input name="to" value=(typed("to")); }
+                label { "For email: the sender, if not the first recipient" input name="from" value=(typed("from")); }
                 label { "Proxy for an https address, if any" input name="proxy" placeholder="http://host:port"; }
                 label.tick {
                     input type="checkbox" name="only_needs_person" value="true" checked[!typed("only_needs_person").is_empty()];
-                    "Only what needs a person, and the all-clear after it"
+                    "Only what requires action, and the all-clear after it"
                 }
                 div.actions {
                     (submit(FormAction::AddTarget, "main", "Add the target"))

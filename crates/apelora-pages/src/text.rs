@@ -80,10 +80,14 @@ pub(crate) fn user_name(user: &str) -> &str {
 /// Turns a clause into a sentence by capitalizing it and adding a period.
 pub(crate) fn sentence(clause: &str) -> String {
     let clause = clause.trim();
-    let mut letters = clause.chars();
-    let first = letters.next().map(char::to_uppercase).into_iter().flatten();
     let end = if clause.ends_with(['.', '!', '?', '`']) { "" } else { "." };
-    first.chain(letters).chain(end.chars()).collect()
+    capitalize(clause) + end
+}
+
+/// Converts the first letter to upper case.
+pub(crate) fn capitalize(text: &str) -> String {
+    let mut letters = text.chars();
+    letters.next().map(char::to_uppercase).into_iter().flatten().chain(letters).collect()
 }
 
 /// Joins names: `s1`, `s1 and s2`, `s1, s2 and s3`. If there are more than five, only three are listed.

@@ -1,6 +1,6 @@
 //! Shows the verdict: its headline, and its findings with what to do.
 
-use apelora_api::{Brief, Finding, FindingCode, FindingKind, Level, ServerStatus, Status};
+use apelora_api::{Advice, Brief, Finding, FindingCode, FindingKind, Level, ServerStatus, Status};
 use apelora_fencing::ReasonCode;
 use apelora_status::Product;
 use apelora_status::product::return_by_hand;
@@ -94,7 +94,7 @@ pub(crate) fn notes(findings: &[&Finding], server: Option<&str>) -> Markup {
         .iter()
         .copied()
         .filter(|finding| is_note(finding) && finding.code != FindingCode::InstancesAway);
-    card("notes", "Worth knowing", &notes.collect::<Vec<_>>(), server, &|_| html! {})
+    card("notes", "Notes", &notes.collect::<Vec<_>>(), server, &|_| html! {})
 }
 
 /// Names the instances that have not returned to `servers`, and says how to bring them back.
@@ -140,32 +140,36 @@ fn card(id: &str, title: &str, findings: &[&Finding], server: Option<&str>, acti
 }
 
 fn item(finding: &Finding, server: Option<&str>, actions: Actions<'_>) -> Markup {
-    let runbook = FindingKind::of(&finding.code).and_then(|kind| kind.runbook);
-    let command = finding.command.as_deref().filter(|command| !finding.sentence.contains(command));
+    let runbook = FindingKind::of(&finding.code).and_then(|kind| Some((kind.runbook?.0, finding.runbook()?)));
+    let Advice { text, command, .. } = finding.instructions();
+    let command = command.as_deref();
     // A page replaces the commands that only show something.
     let shown_server = finding
         .members
         .first()
-        .filter(|name| command == Some(&format!("apelora member show {name}")))
+        .filter(|name| command == Some(&format!("apelora member show {name}")) && !text.ends_with(':'))
         .map(String::as_str);
-    let shows_instances = command == Some("apelora instance list");
+    let shows_instances = command == Some("apelora instance list") && !text.ends_with(':');
+    let links = html! {
+        @if let Some((text, path)) = runbook { a href=(documents::url(path)) { (text) } " " }
+        @if let Some(name) = shown_server.filter(|name| Some(*name) != server) {
+            a href=(server_url(name)) { "Open " (name) } " "
+        }
+        @if shows_instances { a href=(Section::Instances.url()) { "All instances" } " " }
+        @if let Some((card, text)) = settings_card(finding) {
+            a href={ (Section::Settings.url()) "#" (card) } { (text) }
+        }
+    };
     html! {
         li {
             (urgency(finding))
             div {
-                p {
-                    (prose(&finding.sentence))
-                    @if let Some((text, path)) = runbook { " " a href=(documents::url(path)) { (text) } }
-                    @if let Some(name) = shown_server.filter(|name| Some(*name) != server) {
-                        " " a href=(server_url(name)) { "Open " (name) }
-                    }
-                    @if shows_instances { " " a href=(Section::Instances.url()) { "All instances" } }
-                    @if let Some((card, text)) = settings_card(finding) {
-                        " " a href={ (Section::Settings.url()) "#" (card) } { (text) }
-                    }
-                }
                 @if let Some(command) = command.filter(|_| shown_server.is_none() && !shows_instances) {
+                    p { (prose(&text)) }
                     pre { code { (command) } }
+                    p { (links) }
+                } @else {
+                    p { (prose(&text)) " " (links) }
                 }
                 (actions(finding))
             }
@@ -176,9 +180,9 @@ fn item(finding: &Finding, server: Option<&str>, actions: Actions<'_>) -> Markup
 /// Returns the id and the name of the card on the Settings page whose form deals with `finding`.
 fn settings_card(finding: &Finding) -> Option<(&'static str, &'static str)> {
     match finding.code.parse() {
-        _ if finding.code == ReasonCode::DryRun.as_str() => Some(("protection", "Enable protection")),
+        _ if finding.code == ReasonCode::DryRun.as_str() => Some(("protection", "Enable HA")),
         Ok(FindingCode::NoMessageTarget | FindingCode::TargetFailing) => {
-            Some(("targets", "Targets of messages"))
+            Some(("targets", "Notification targets"))
         }
         _ => None,
     }
@@ -187,14 +191,14 @@ fn settings_card(finding: &Finding) -> Option<(&'static str, &'static str)> {
 fn urgency(finding: &Finding) -> Markup {
     match (finding.level.known(), finding.needs_person) {
         (Some(Level::Protected), _) => html! {},
-        (Some(Level::Down), true) => badge(Tone::Wrong, "Needs you"),
+        (Some(Level::Down), true) => badge(Tone::Wrong, "Action required"),
         (Some(Level::AtRisk), true) => badge(Tone::Wait, "At risk"),
         (Some(Level::Down), false) if finding.code == FindingCode::LockedAndSilent => {
             badge(Tone::Wait, "Locked")
         }
-        (Some(Level::Down), false) => badge(Tone::Wait, "Under way"),
+        (Some(Level::Down), false) => badge(Tone::Wait, "In progress"),
         (Some(Level::AtRisk), false) => badge(Tone::Wait, "For now"),
-        (Some(Level::Unknown) | None, _) => badge(Tone::Wrong, "Not known"),
+        (Some(Level::Unknown) | None, _) => badge(Tone::Wrong, "Unknown"),
     }
 }
 
@@ -211,6 +215,15 @@ mod tests {
     fn every_runbook_exists() {
         for (_, path) in kinds().filter_map(|kind| kind.runbook) {
             assert!(documents::tests::exists(path), "{path}");
+        }
+    }
+
+    #[test]
+    fn every_alert_links_to_a_runbook_that_exists() {
+        for rule in include_str!("../../../docs/alerts.yml").split("- alert: ").skip(1) {
+            let (_, link) =
+                rule.split_once("runbook_url: \"{{ $externalLabels.apelora_url }}/ui/docs/").expect(rule);
+            assert!(documents::tests::exists(link.split('"').next().unwrap()), "{rule}");
         }
     }
 

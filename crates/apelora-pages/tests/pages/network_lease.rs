@@ -52,12 +52,10 @@ fn a_bar_is_not_shown_as_a_power_off() {
     (record.reason, record.evidence) = (Some(OpenEnum::from("cut_off").into()), None);
     let page = render(&detail);
     save_and_check("cut-off.html", &page);
-    for text in
-        ["s3 is cut off.", "Its boot was barred", "Its network lease ended", "proven cut off", ">Barred<"]
-    {
+    for text in ["s3 is fenced.", "Its boot was barred", "Its network lease ended", "fenced", ">Barred<"] {
         assert!(page.contains(text), "{text}: {page}");
     }
-    for text in ["s3 is off.", "Switched off", "reads Off", "read Off", "switch it on", ", BMC "] {
+    for text in ["BMC power-off", "Powered off", "reads Off", "read Off", "power it on", ", BMC "] {
         assert!(!page.contains(text), "{text}: {page}");
     }
 }

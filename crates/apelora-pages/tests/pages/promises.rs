@@ -36,12 +36,19 @@ fn the_countdown_says_what_a_lock_does_not_prevent() {
     let (status, mut detail) = sample("silent");
     detail.records.clear();
     let page = render(&status, &detail);
-    assert_shows(&page, &["Stop the countdown", "can still restart elsewhere", "its BMC has read Off"]);
+    assert_shows(&page, &["Stop the countdown", "can still fail over", "its BMC has read Off"]);
     assert_lacks(&page, &["are not restarted", "stays on", "valve", "bar it"]);
     (detail.member.provider, detail.member.network_lease) = (None, Some(NetworkLease::default()));
     let page = render(&status, &detail);
-    assert_shows(&page, &["does not bar it", "its valve still closes", "Is cut off unless it comes back"]);
-    assert_lacks(&page, &["its BMC has read Off", "switch it on"]);
+    assert_shows(
+        &page,
+        &[
+            "does not bar it",
+            "it still isolates itself",
+            "Is fenced by its network lease unless it comes back",
+        ],
+    );
+    assert_lacks(&page, &["its BMC has read Off", "power it on"]);
 }
 
 #[test]
@@ -52,9 +59,9 @@ fn a_lock_does_not_turn_a_failure_into_planned_work() {
     let page = render(&status, &detail);
     assert_shows(
         &page,
-        &["<h1>s2 is silent and locked.</h1>", "Locked, and not proven off", "can still restart"],
+        &["<h1>s2 is offline and locked.</h1>", "Locked, and not fenced", "can still fail over"],
     );
-    assert_lacks(&page.to_lowercase(), &["planned work"]);
+    assert_lacks(&page.to_lowercase(), &["planned maintenance"]);
     assert_eq!(failures(&status, &cluster(vec![detail.member])), ["s2"]);
 }
 
@@ -82,7 +89,7 @@ fn the_page_of_a_dead_bmc_says_the_same_during_a_retry() {
 
     detail.records[0].provider = "network-lease".into();
     detail.member.condition = member("s2", "being_switched_off", "why").condition;
-    assert_lacks(&above_records(&detail), &[reason.remedy(), "switch it on"]);
+    assert_lacks(&above_records(&detail), &[reason.remedy(), "power it on"]);
 }
 
 #[test]
@@ -122,14 +129,20 @@ fn instances_that_are_away_come_after_the_servers() {
 
 #[test]
 fn capacity_is_green_and_promises_a_move_only_for_protected_servers() {
-    for cause in [None, Some("its failure would leave no majority")] {
+    for cause in [
+        None,
+        Some(
+            "half or more of the servers would be offline after its failure, so fencing would be \
+         refused",
+        ),
+    ] {
         let restart = json!({"instance": "web", "target": "s2", "bytes": 1, "sentence": ""});
         let response: Capacity = from_json(json!({
             "handles_failure": cause.is_none(), "current": true, "is_short": false, "title": "", "sentence": "",
             "servers": [{"name": "s1", "unprotected_because": cause, "restarts": [restart]}, {"name": "s2", "restarts": []}],
         }));
         let page = capacity(&viewer(), &response, "fails=s1");
-        let is_promised = [page.contains("now fine"), page.contains("Takes"), !page.contains("no majority")];
+        let is_promised = [page.contains("now fine"), page.contains("Takes"), !page.contains("half or more")];
         assert_eq!(is_promised, [cause.is_none(); 3]);
     }
 }

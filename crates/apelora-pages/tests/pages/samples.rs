@@ -94,7 +94,7 @@ pub(crate) fn cluster(members: Vec<Member>) -> Members {
 
 /// Sample data for a server that was switched off and whose instances are restarting elsewhere.
 pub(crate) fn failed_server() -> MemberDetail {
-    let sentence = "proven off 47 s ago, 2 of 3 instances run elsewhere, 1 more cannot";
+    let sentence = "fenced 47 s ago, 2 of 3 instances run on other servers, 1 more cannot";
     let instance = |name: &str, plan: &str, target: Option<&str>, step: &str, sentence: &str| {
         json!({
             "project": "shop", "name": name, "plan": plan, "target": target, "sentence": sentence,
@@ -286,7 +286,7 @@ pub(crate) fn entries() -> NodeEntryPage {
         placed(3, "rack2-n2", "operator_hold", "waiting for the licence server", Some("dc-operator"), "system", "2026-12-16T00:06:00+00:00", false),
         placed(6, "rack2-n2", "hardware_failure", "GPU 5 falls off the bus under load", None, "system", "2026-12-17T02:06:00+00:00", false),
         placed(4, "s4", "power_lock", "new disk, back at nine", Some("hardware-team"), "system", "2026-12-17T05:48:00+00:00", false),
-        placed(5, "s3", "fault", "Switched off after it fell silent", Some("system:worker"), "system", "2026-12-17T06:07:23+00:00", false),
+        placed(5, "s3", "fault", "Powered off after it became unreachable", Some("system:worker"), "system", "2026-12-17T06:07:23+00:00", false),
     ]}))
 }
 

@@ -19,7 +19,7 @@ fn the_page_of_a_server_leads_with_state_protection_and_instances() {
     let status = status(std::slice::from_ref(&detail.member), "at_risk", "", &findings);
     let page = render_server(&viewer(), &status, &detail, &[], &all_permissions());
     let order = [
-        "<h1>s1 runs, but is not protected.</h1>",
+        "<h1>s1 is online, but not protected.</h1>",
         "its BMC is not in the map",
         "<dt>Instances</dt><dd>7</dd>",
         "The finding not_mapped",
@@ -42,7 +42,7 @@ fn bad_health_offers_a_hold() {
     status.servers[0].health = Some("critical".into());
     let page = render_server(&viewer(), &status, &detail, &[], &all_permissions());
     save_and_check("critical-server.html", &page);
-    assert_shows(&page, &["<h1>s1 runs and is protected.</h1>", offer, "value=\"hardware_failure\""]);
+    assert_shows(&page, &["<h1>s1 is online and protected.</h1>", offer, "value=\"hardware_failure\""]);
     let held = [entries().maintenance.remove(0).entry];
     let page = render_server(&viewer(), &status, &detail, &held, &all_permissions());
     assert!(page.contains("a hold for a hardware failure") && !page.contains(offer), "{page}");
@@ -55,7 +55,8 @@ fn bad_health_offers_a_hold() {
 #[test]
 fn a_locked_server_that_reboots_is_planned_work() {
     let reason = "see `ticket 7`; disk \u{2069}\u{202e}3 yab";
-    let sentence = format!("silent for 48 s; it stays on: locked by noauth for \"{reason}\" since 19:21 UTC");
+    let sentence =
+        format!("offline for 48 s; it stays on: locked by noauth for \"{reason}\" since 19:21 UTC");
     let mut locked =
         Member { status: from_json(json!("Offline")), online: false, ..member("s2", "locked", &sentence) };
     let older = MemberDetail { member: locked.clone(), ..recorded("member.json") };
@@ -63,14 +64,14 @@ fn a_locked_server_that_reboots_is_planned_work() {
         !server_page(&viewer(), &older, &all_permissions()).contains("ticket"),
         "an older leader has no brief form"
     );
-    locked.condition.brief = Some("silent for 48 s".to_owned());
+    locked.condition.brief = Some("offline for 48 s".to_owned());
     locked.power_locks[0].reason = Some(reason.to_owned());
     locked.power_locks[0].asserted_by = "noauth".to_owned();
     let members = cluster(vec![locked.clone()]);
     let status = status(
         &members.members,
         "at_risk",
-        "s2 is in planned work.",
+        "s2 is in planned maintenance.",
         &[finding("planned_work", "at_risk", false, "s2")],
     );
     let detail = MemberDetail { member: locked, ..recorded("member.json") };
@@ -84,12 +85,9 @@ fn a_locked_server_that_reboots_is_planned_work() {
     );
     let page = render_server(&viewer(), &status, &detail, &[], &all_permissions());
     save_and_check("rebooting-server.html", &page);
-    assert_shows(
-        &page,
-        &["<h1>s2 is silent during planned work.</h1>", "<p>Silent for 48 s.</p>", "anonymous"],
-    );
+    assert_shows(&page, &["<h1>s2 is offline and locked.</h1>", "<p>Offline for 48 s.</p>", "anonymous"]);
     // The button that confirms a power-off is folded away, below the work and the instances.
-    let order = ["<h2>Planned work", "<h2>Its instances", "<details id=\"stays-off\">", "s2 is off…"];
+    let order = ["<h2>Planned maintenance", "<h2>Its instances", "<details id=\"stays-off\">", "s2 is off…"];
     assert!(order.map(|text| page.find(text).expect(text)).is_sorted(), "{page}");
     for page in [overview, page, audit(&viewer(), &trail, &AuditFilter::default())] {
         assert_shows(&page, &["see `ticket 7`; disk 3 yab"]);
@@ -108,19 +106,19 @@ fn the_page_of_a_server_says_why_it_is_not_switched_off() {
     detail.member = member(
         "s4",
         "not_proven_off",
-        "NOT PROVEN OFF, silent for 4 min: half of the members or more are silent, so this side may be the one that is \
-         cut off. Look at network and power first; if it is off: `apelora member confirm-off s4`",
+        "offline and not fenced for 4 min: half or more of the members are offline, so this side may be the isolated \
+         one. Check network and power first; if it is off: `apelora member confirm-off s4`",
     );
     let minority = detail.guards.iter_mut().find(|guard| guard.guard.as_str() == "minority").unwrap();
     minority.holds = false;
     minority.reason = Some("not_minority".into());
     minority.sentence =
         "Half or more of the members are Offline (2 of 4 members count as Offline).".to_owned();
-    minority.remedy = Some("Check the network, then confirm by hand what is off.".to_owned());
+    minority.remedy = Some("Check the network, then confirm manually what is off.".to_owned());
     let page = server_page(&viewer(), &detail, &all_permissions());
     save_and_check("server.html", &page);
     for text in [
-        "<h1>s4 is silent and was not switched off.</h1>",
+        "<h1>s4 is offline and not fenced.</h1>",
         "Half or more of the members are Offline",
         "Safety checks that pass: 21",
         "they run twice, and their <b>data can be destroyed</b>",
@@ -134,10 +132,10 @@ fn the_page_of_a_server_says_why_it_is_not_switched_off() {
     detail.member = member("s1", "healthy", "healthy");
     let page = server_page(&viewer(), &detail, &all_permissions());
     save_and_check("running-server.html", &page);
-    assert!(page.contains("<h1>s1 runs and is protected.</h1>") && !page.contains("confirm-off"));
+    assert!(page.contains("<h1>s1 is online and protected.</h1>") && !page.contains("confirm-off"));
     let page = server_page(&viewer(), &detail, &ServerPermissions::default());
     assert!(!page.contains("<form"), "a reader who may change nothing: {page}");
-    assert!(page.contains("It runs, so it is not switched off."));
+    assert!(page.contains("It is online, so it is not fenced."));
 }
 
 #[test]
@@ -152,15 +150,15 @@ fn a_headline_calls_only_a_failure_a_failure() {
     };
     let silent_evacuated = member_with("silent", "Evacuated");
     for (member, title) in [
-        (silent_evacuated.clone(), "s2 is silent."),
-        (Member { held: true, ..silent_evacuated }, "s2 is silent during planned work."),
-        (member_with("locked", "Online"), "s2 runs. It is in planned work."),
-        (member_with("booting", "Offline"), "s2 may be booting."),
-        (member_with("being_switched_off", "Offline"), "s2 failed and is being switched off."),
-        (member_with("proven_off", "Evacuated"), "s2 is off."),
-        (shutting_down("locked", "Offline"), "s2 shuts down or restarts."),
-        (shutting_down("proven_off", "Offline"), "s2 is off."),
-        (member_with("healthy", "Blocked"), "s2 runs and is protected."),
+        (silent_evacuated.clone(), "s2 is evacuated and unreachable."),
+        (Member { held: true, ..silent_evacuated }, "s2 is evacuated and unreachable."),
+        (member_with("locked", "Online"), "s2 is online and locked."),
+        (member_with("booting", "Offline"), "s2 is possibly booting."),
+        (member_with("being_switched_off", "Offline"), "s2 is being fenced."),
+        (member_with("proven_off", "Evacuated"), "s2 is fenced."),
+        (shutting_down("locked", "Offline"), "s2 is offline and locked."),
+        (shutting_down("proven_off", "Offline"), "s2 is fenced."),
+        (member_with("healthy", "Blocked"), "s2 is online and protected."),
     ] {
         let page =
             server_page(&viewer(), &MemberDetail { member, ..recorded("member.json") }, &all_permissions());

@@ -2,9 +2,10 @@
 
 use apelora_api::AuditTrail;
 use apelora_pages::{ServersPage, TimelineSpan, failures, servers};
+use serde_json::json;
 
 use crate::samples::{
-    assert_shows, cluster, failed_server, finding, member, past_states, recorded, save_and_check,
+    assert_shows, cluster, failed_server, finding, from_json, member, past_states, recorded, save_and_check,
     servers_page, status, viewer,
 };
 
@@ -18,7 +19,7 @@ fn the_servers_page_tells_a_failure() {
         detail.member.clone(),
         member("s4", "locked", "running"),
     ]);
-    let headline = "s3 is off. licence is down until you switch s3 on.";
+    let headline = "s3 is fenced (BMC power-off). licence is down until you power on s3.";
     let mut findings =
         [finding("proven_off", "down", true, "s3"), finding("not_mapped", "at_risk", true, "s2")];
     findings[1]["command"] = "apelora bmc check s2".into();
@@ -43,13 +44,13 @@ fn the_servers_page_tells_a_failure() {
             "The finding proven_off about s3. <a href=\"/ui/docs/runbooks/night#bring-a-failed-server-back\">",
             "<a href=\"/ui/servers/s3\">Open s3</a>",
             "<code>apelora bmc check s2</code>",
-            "Not protected: its BMC is not in the map",
+            ">Not protected<",
             "1 instance; shop/licence cannot move",
-            "Still silent after the waiting time",
+            "Still offline after the grace period",
             "2 of 3 running again",
-            "You repair it and switch it on<span class=\"unseen\"> (needs a person)",
-            "s3: silent, for 100 s, until 60 min ago",
-            "s3: off or cut off, for 60 min",
+            "You repair it and power it on<span class=\"unseen\"> (action required)",
+            "s3: offline, for 100 s, until 60 min ago",
+            "s3: fenced, for 60 min",
             "Evidence: its Redfish BMC answered for hardware",
             " · <bdi>Apelora</bdi>",
         ],
@@ -61,7 +62,7 @@ fn the_servers_page_tells_a_failure() {
 fn the_headline_is_red_only_if_a_person_is_needed_now() {
     let members = cluster(vec![member("s1", "healthy", "healthy")]);
     for (level, needs_person, class, title) in [
-        ("protected", false, "fine", "Worth knowing"),
+        ("protected", false, "fine", "Notes"),
         ("at_risk", false, "wait", "What is going on"),
         ("at_risk", true, "wait", "What to do"),
         ("down", false, "wait", "What is going on"),
@@ -89,13 +90,13 @@ fn the_timeline_zooms() {
     };
     // The latest failure began just over an hour ago.
     for query in ["", "minutes=7", "minutes=-1"] {
-        assert_shows(&page(query), &["<h2>Last 8 hours</h2>", "s3: silent", "href=\"?minutes=12#lanes\""]);
+        assert_shows(&page(query), &["<h2>Last 8 hours</h2>", "s3: offline", "href=\"?minutes=12#lanes\""]);
     }
     assert_shows(&page("minutes=1440"), &["<h2>Last 24 hours</h2>"]);
     assert_shows(&page("minutes=480"), &["<h2>Last 8 hours</h2>", "x=\"25100\" width=\"100\""]);
     let close = page("minutes=12");
-    assert_shows(&close, &["s3: off or cut off, for 60 min", "x=\"0\" width=\"720\""]);
-    assert!(!close.contains("s3: silent"));
+    assert_shows(&close, &["s3: fenced, for 60 min", "x=\"0\" width=\"720\""]);
+    assert!(!close.contains("s3: offline"));
 }
 
 #[test]
@@ -103,7 +104,8 @@ fn many_servers_are_small_and_problems_come_first() {
     let mut all: Vec<_> =
         (1..=200).map(|i| member(&format!("rack{}-n{i}", i / 20), "healthy", "healthy")).collect();
     all[150] = failed_server().member;
-    let mut status = status(&all, "down", "s3 is off.", &vec![finding("x", "at_risk", true, "s3"); 9]);
+    let mut status =
+        status(&all, "down", "s3 is fenced (BMC power-off).", &vec![finding("x", "at_risk", true, "s3"); 9]);
     status.servers[7].immovable = vec!["cache".to_owned()];
     let members = cluster(all);
     let page = servers(
@@ -118,6 +120,35 @@ fn many_servers_are_small_and_problems_come_first() {
         &page,
         &["199 protected servers", "rack0-n8</a>: cache cannot move", "<summary>3 more</summary>"],
     );
-    assert!(page.find("Off</span>").unwrap() < page.find("rack0-n1<").unwrap());
+    assert!(page.find("Fenced</span>").unwrap() < page.find("rack0-n1<").unwrap());
     assert!(page.len() < 150_000, "{} bytes", page.len());
+}
+
+#[test]
+fn every_page_has_the_summary_and_is_not_green_while_action_is_required() {
+    let mut status = status(&[], "down", "", &[finding("not_proven_off", "down", true, "s3")]);
+    status.needs_person = true;
+    status.summary = from_json(json!({
+        "ha_enabled": true, "leader_state": "leading", "leader": "<s1>", "servers_fenced": 0, "instances_down": 6,
+        "incus_quorum": {"has_quorum": true, "online": 2, "total": 3}, "database_quorum": {},
+    }));
+    let page = |viewer| {
+        apelora_pages::audit(&viewer, &recorded("audit.json"), &apelora_pages::AuditFilter::default())
+    };
+    assert_shows(
+        &page(viewer().with_verdict(Some(&status))),
+        &[
+            "<aside class=\"attention\" id=\"cluster\"",
+            ">Action required<",
+            "Leader: <b><bdi>&lt;s1&gt;",
+            "Incus quorum: <b class=\"wait\"><bdi>OK (2/3)",
+            "Database quorum: <b class=\"wait\"><bdi>unknown",
+            "Instances down: <b class=\"wrong\"><bdi>6",
+        ],
+    );
+    assert!(page(viewer().with_verdict(None)).contains(">Status unknown<"));
+    // A user who may not read the status gets no call of `with_verdict`.
+    assert!(!page(viewer()).contains("id=\"cluster\""));
+    status.holds = Some(apelora_api::HoldSummary::default());
+    assert!(!page(viewer().with_verdict(Some(&status))).contains("id=\"cluster\""));
 }

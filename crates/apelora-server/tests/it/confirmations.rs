@@ -118,7 +118,7 @@ on_every_engine!(
         for part in [
             "reads_on: ",
             "its BMC read On 4 s ago",
-            "s2: silent for 65 s; it is being switched off now. No confirmation is needed.",
+            "s2: offline for 65 s; it is being fenced now. No confirmation is needed.",
             "although_it_reads_on",
             "--although-it-reads-on",
         ] {
@@ -141,7 +141,7 @@ on_every_engine!(
         let condition = find_member(&lab.get(MEMBERS).await, "s2")["condition"].clone();
         assert_eq!((&condition["state"], &condition["needs_person"]), (&json!("proven_off"), &json!(false)));
         let sentence = condition["sentence"].as_str().unwrap();
-        assert!(sentence.starts_with("confirmed off by a person "), "{engine} {sentence}");
+        assert!(sentence.starts_with("fenced (confirmed manually) "), "{engine} {sentence}");
     }
 );
 

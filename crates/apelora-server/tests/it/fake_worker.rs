@@ -190,10 +190,8 @@ fn condition(facts: &MemberFacts, verdict: &Verdict) -> Condition {
     let new = |state, sentence: &str| Condition::new(state, sentence.to_owned());
     match (facts.offline_for, verdict.reasons().first()) {
         (None, _) => new(MemberState::Healthy, "healthy"),
-        (Some(_), None) => {
-            new(MemberState::BeingSwitchedOff, "silent for 65 s; it is being switched off now")
-        }
-        (Some(_), Some(reason)) => new(MemberState::NotProvenOff, "silent for 65 s")
+        (Some(_), None) => new(MemberState::BeingSwitchedOff, "offline for 65 s; it is being fenced now"),
+        (Some(_), Some(reason)) => new(MemberState::NotProvenOff, "offline for 65 s")
             .with_needs_person(true)
             .with_reason(reason.as_str()),
     }

@@ -134,7 +134,7 @@ async fn the_end_of_a_proof_and_the_return_are_one_row() {
     let confirmed =
         steps.as_array().unwrap().iter().find(|step| step["kind"] == "cluster.member.confirmed_off");
     assert_eq!(confirmed.unwrap()["actor"], "anonymous");
-    assert_eq!(confirmed.unwrap()["sentence"], "A person confirms that s2 is off: cables pulled");
+    assert_eq!(confirmed.unwrap()["sentence"], "s2 is confirmed manually to be powered off: cables pulled");
 }
 
 #[tokio::test]
@@ -176,7 +176,7 @@ async fn time_whose_audit_rows_are_deleted_counts_as_unknown() {
     publish(&worker, false, false, RUNS).await;
     assert_eq!(lab.get(INCIDENTS).await["not_watched_since"], Value::Null);
     lab.store.shift_clock(Duration::from_secs(20 * 86_400));
-    assert_contains(&open(&lab, "/ui/incidents").await, &["The cluster is not watched."]);
+    assert_contains(&open(&lab, "/ui/incidents").await, &["The cluster is not monitored."]);
     let month =
         json!({"days": 30, "watched_secs": 0, "not_watched_secs": 7 * 86_400, "unknown_secs": 23 * 86_400});
     assert_eq!(lab.get("/apelora/v1/availability").await["periods"][0], month);
@@ -247,8 +247,8 @@ async fn an_outage_of_the_cluster_is_one_incident_and_is_exported() {
     assert_eq!(lab.get(&format!("{INCIDENTS}?member=cluster")).await["incidents"], json!([]));
     assert_redirect(&client::send(lab.address, "GET", "/ui/incidents/@cluster", &[], None).await, &page);
     assert_contains(&open(&lab, &page).await, &["s1 and s2 booted in that time.", "It came back with s1."]);
-    assert_contains(&open(&lab, "/ui/incidents").await, &["now wait", "was not watching for 3 min"]);
-    assert_contains(&open(&lab, "/ui/audit").await, &["It booted while nobody was watching."]);
+    assert_contains(&open(&lab, "/ui/incidents").await, &["now wait", "was not monitoring for 3 min"]);
+    assert_contains(&open(&lab, "/ui/audit").await, &["It booted while no worker was monitoring it."]);
 
     assert_contains(&open(&lab, "/ui/availability?days=90").await, &["format=csv&amp;days=90"]);
     let export =

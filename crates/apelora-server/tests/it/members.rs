@@ -56,7 +56,7 @@ on_every_engine!(
         assert_eq!(s2["instances"], json!({"restart": 1, "move": 0, "stay": 0}));
         let condition = &s2["condition"];
         assert_eq!(condition["state"], "being_switched_off", "{engine} {s2}");
-        assert_eq!(condition["sentence"], "silent for 65 s; it is being switched off now");
+        assert_eq!(condition["sentence"], "offline for 65 s; it is being fenced now");
         assert_eq!(lab.get(&format!("{MEMBERS}/s2")).await["member"]["condition"], *condition, "{engine}");
         assert_eq!(lab.get(&format!("{MEMBERS}/s2/explain")).await["condition"], *condition, "{engine}");
         let s1 = find_member(&list, "s1");
@@ -138,8 +138,11 @@ on_every_engine!(
             assert_eq!(s2["status"], word, "{engine} {s2}");
             assert_eq!(s2["action"].is_null(), !current, "{engine} {s2}");
             let sentence = s2["condition"]["sentence"].as_str().unwrap();
-            let begin =
-                if current { "silent for 65 s" } else { "not known: nobody has looked for 31 s; before" };
+            let begin = if current {
+                "offline for 65 s"
+            } else {
+                "unknown: no worker has checked it for 31 s; before"
+            };
             assert!(sentence.starts_with(begin), "{engine} {sentence}");
             // The last known status is still shown, with its age.
             assert_eq!(s2["last_judged"]["status"], "Offline", "{engine} {s2}");

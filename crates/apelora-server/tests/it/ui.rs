@@ -57,13 +57,13 @@ async fn pages_show_what_the_api_knows() {
     let page = open(&lab, "/ui/").await;
     let status = lab.get("/apelora/v1/status").await;
     let verdict = status["headline"].as_str().unwrap();
-    assert!(verdict.starts_with("s2 failed and is being switched off."), "{verdict}");
-    assert_eq!(status["brief"]["title"], "s2 is being switched off.");
-    assert_page(&page, 200, "s2 is being switched off.</h1>");
+    assert!(verdict.starts_with("s2 is being fenced (BMC power-off)."), "{verdict}");
+    assert_eq!(status["brief"]["title"], "s2 is being fenced (BMC power-off). Action required.");
+    assert_page(&page, 200, "s2 is being fenced (BMC power-off). Action required.</h1>");
     let address = "/ui/servers/%3Cb%3Es9%2F%22%3F%26";
     assert!(page.body.contains(address) && !page.body.contains("<b>s9"), "{}", page.body);
-    assert_page(&open(&lab, address).await, 200, "&lt;b&gt;s9/&quot;?&amp; runs, but is not protected.");
-    assert_page(&open(&lab, "/ui/servers/s2").await, 200, "s2 failed and is being switched off.");
+    assert_page(&open(&lab, address).await, 200, "&lt;b&gt;s9/&quot;?&amp; is online, but not protected.");
+    assert_page(&open(&lab, "/ui/servers/s2").await, 200, "s2 is being fenced (BMC power-off).");
     for (path, title) in [
         ("/ui/holds", "1 node is out of service."),
         ("/ui/holds?text=disk&type=hardware_failure&days=", "1 hold on 1 node matches."),
@@ -81,7 +81,11 @@ async fn pages_show_what_the_api_knows() {
     }
     for path in ["/ui/", "/ui/servers/s1", "/ui/instances", "/ui/holds", "/ui/api", "/ui/docs/", "/ui/nope"] {
         let page = open(&lab, path).await.body;
-        assert!(page.contains("<title>s2 is being switched off. · "), "{path}: {page}");
+        assert!(
+            page.contains("<title>s2 is being fenced (BMC power-off). Action required. · "),
+            "{path}: {page}"
+        );
+        assert!(page.contains("Servers fenced: "), "{path}: {page}");
         assert!(page.contains("href=\"/ui/instances\""), "{path}: {page}");
     }
     let found = open(&lab, "/ui/instances?text=of-s3").await.expect(200).body;
@@ -247,7 +251,7 @@ async fn browsers_ask_for_the_password() {
     let own = client::send(lab.address, "GET", "/ui/docs/runbooks/night", &known, None).await;
     assert_eq!(own.header("cache-control"), Some("no-store"));
     assert!(
-        own.body.contains("<title>Nobody watches") && own.body.contains("href=\"/ui/holds\""),
+        own.body.contains("<title>No worker is monitoring") && own.body.contains("href=\"/ui/holds\""),
         "{}",
         own.body
     );
@@ -296,7 +300,7 @@ async fn pages_show_what_policy_lets_the_reader_see() {
         let token = cloud.persona(persona);
         cloud.send(&[BROWSER, ("X-Auth-Token", &token)], "GET", path, None).await
     };
-    assert_page(&open("system-reader", "/ui/").await, 200, "s2 is being switched off.");
+    assert_page(&open("system-reader", "/ui/").await, 200, "s2 is being fenced (BMC power-off).");
     let all = open("system-reader", "/ui/holds").await;
     assert!(all.body.contains(">own</a>") && all.body.contains(">foreign</a>"), "{}", all.body);
 

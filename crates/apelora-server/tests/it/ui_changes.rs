@@ -331,7 +331,7 @@ async fn planned_work_begins_and_ends_on_the_page_of_the_server() {
     let end = [("action", "end-work"), ("hold", hold)];
     assert_contains(
         &send(&lab, path, &end).await.expect(409).body,
-        &["switched off at once", "name=\"switch_off\""],
+        &["fenced by its BMC at once", "name=\"switch_off\""],
     );
     assert_eq!(lab.get(&format!("/v1/nodes/{node}")).await["maintenance"], true);
     let end = [end[0], end[1], ("switch_off", "true")];

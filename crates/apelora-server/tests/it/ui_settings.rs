@@ -22,10 +22,7 @@ async fn protection_is_disabled_and_enabled_with_a_reason() {
 
     // This leader has not said that it knows the switch.
     let answer = send(&lab, PAGE, &[("action", "disable"), ("reason", "new switches")]).await.expect(200);
-    assert_contains(
-        &answer.body,
-        &["Protection is disabled. Worker w1 leads", "It may still switch servers"],
-    );
+    assert_contains(&answer.body, &["HA is disabled. Worker w1 leads", "It may still fence servers"]);
     assert_eq!(lab.store.lease().await.unwrap().enabled, Some(false));
     assert_redirect(
         &send(&lab, PAGE, &[("action", "enable"), ("reason", "done")]).await,
@@ -68,7 +65,7 @@ async fn a_target_is_added_tested_and_removed_and_its_secrets_never_show() {
     }
     assert_redirect(&send(&lab, PAGE, &add("chat", "")).await, "/ui/settings?done=add-target");
     let tested = send(&lab, PAGE, &[("action", "test-target"), ("target", "chat")]).await.expect(200);
-    assert_contains(&tested.body, &["chat has not accepted the test message", "slack at 127.0.0.1"]);
+    assert_contains(&tested.body, &["chat has not accepted the test notification", "slack at 127.0.0.1"]);
     assert!(!tested.body.contains("s3cret"));
     let remove = [("action", "remove-target"), ("target", "chat")];
     assert_redirect(&send(&lab, PAGE, &remove).await, "/ui/settings?done=remove-target");
