@@ -17,7 +17,7 @@ class Demo:
         self.environment = clean_environment()
         self.process = subprocess.Popen([self.program, 'demo', '--listen', '127.0.0.1:0', *self.options], env=self.environment,
                                         text=True, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
-        self.url = re.search(r'http://[0-9.:]+', next(self.process.stdout))[0]
+        self.url = re.search(r'http://[0-9.:]+', next(line for line in self.process.stdout if '/ui/' in line))[0]
         self.port = self.url.rsplit(':', 1)[1]
         threading.Thread(target=self.process.stdout.read, daemon=True).start()
         return self

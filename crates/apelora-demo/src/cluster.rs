@@ -1,5 +1,6 @@
 //! The demo's cluster: four simulated servers with BMCs, which the user can break and repair.
 
+use apelora_host::system;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
@@ -8,6 +9,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use apelora_host::config::EnvVars;
 use apelora_lab::incus::PoolPlan;
@@ -34,6 +36,8 @@ pub struct DemoCluster {
     agents: Option<Arc<DemoAgents>>,
     /// The current simulated failure of each broken member.
     broken: Arc<Mutex<BTreeMap<String, DemoEvent>>>,
+    /// When each member last failed, as Unix time.
+    failed_at: Arc<Mutex<BTreeMap<String, Duration>>>,
     /// The channel on which each simulated failure and repair is announced to the user.
     events: UnboundedSender<String>,
 }
@@ -47,7 +51,7 @@ impl DemoCluster {
     pub async fn start(
         folder: &Path,
         seed: u64,
-        unix_time: std::time::Duration,
+        unix_time: Duration,
         has_network_lease: bool,
         events: UnboundedSender<String>,
     ) -> Result<Self, SiteError> {
@@ -69,7 +73,13 @@ impl DemoCluster {
         let agents =
             has_network_lease.then(|| LeaseAgents::start(Arc::clone(&site), &MEMBERS)).transpose()?;
         let agents = agents.map(|agents| DemoAgents::run(agents, events.clone()));
-        Ok(Self { site, agents, broken: Arc::default(), events })
+        Ok(Self { site, agents, broken: Arc::default(), failed_at: Arc::default(), events })
+    }
+
+    /// Returns the time since the user last broke `member` alone.
+    pub(crate) fn time_since_failure(&self, member: &str) -> Option<Duration> {
+        let failed_at = *self.failed_at.lock().unwrap_or_else(PoisonError::into_inner).get(member)?;
+        system::unix_time().checked_sub(failed_at)
     }
 
     /// Returns what the worker asks in place of real agents; `None` if the network lease is off.
@@ -178,6 +188,12 @@ impl DemoCluster {
         if let Err(error) = result {
             return ControlResponse::Refused(error.to_string());
         }
+        if current.is_none() {
+            self.failed_at
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .insert(member.to_owned(), system::unix_time());
+        }
         match request.event {
             DemoEvent::Heal => broken.remove(member),
             event => broken.insert(member.to_owned(), event),
@@ -201,6 +217,7 @@ impl DemoCluster {
                 ));
             }
             (DemoEvent::Cut | DemoEvent::CutWithBmc, None) => {
+                self.failed_at.lock().unwrap_or_else(PoisonError::into_inner).clear();
                 broken.extend(MEMBERS.map(|member| (member.to_owned(), DemoEvent::CutWithBmc)));
                 let cut = |member| {
                     self.silence_bmc(member).and_then(|()| Ok(self.site.cluster().cut_off(member)?))
@@ -260,7 +277,7 @@ const fn describe_state(event: DemoEvent) -> &'static str {
         DemoEvent::Break => "has crashed",
         DemoEvent::LosePower | DemoEvent::LosePowerWithBmc => "has lost its power",
         DemoEvent::Hang => "is frozen",
-        DemoEvent::Cut | DemoEvent::CutWithBmc => "is cut off",
+        DemoEvent::Cut | DemoEvent::CutWithBmc => "is disconnected",
         DemoEvent::Heal => "is back",
     }
 }
@@ -295,15 +312,9 @@ mod tests {
     async fn a_server_is_broken_once_and_healed_once() {
         let folder = tempfile::tempdir().unwrap();
         let (events, mut sentences) = unbounded_channel();
-        let cluster = DemoCluster::start(
-            folder.path(),
-            7,
-            std::time::Duration::from_secs(1_800_000_000),
-            false,
-            events,
-        )
-        .await
-        .unwrap();
+        let cluster = DemoCluster::start(folder.path(), 7, Duration::from_secs(1_800_000_000), false, events)
+            .await
+            .unwrap();
         let request =
             |event, member: &str| text(cluster.handle(&ControlRequest { event, member: member.to_owned() }));
 
@@ -336,7 +347,7 @@ mod tests {
         assert!(cluster.play("explode", "s1").unwrap_err().contains("no failure"));
         assert!(cluster.play("break", "s5").unwrap_err().contains("no server"));
 
-        for (event, words) in [(DemoEvent::Hang, "is frozen"), (DemoEvent::Cut, "is cut off")] {
+        for (event, words) in [(DemoEvent::Hang, "is frozen"), (DemoEvent::Cut, "is disconnected")] {
             assert!(request(event, "s4").unwrap().contains(words));
             assert!(cluster.site.cluster().has_power("s4").unwrap());
             assert!(request(DemoEvent::Heal, "s4").unwrap().starts_with("s4 is back"));
@@ -353,8 +364,7 @@ mod tests {
     async fn the_whole_network_fails_and_is_repaired() {
         let folder = tempfile::tempdir().unwrap();
         let (events, _sentences) = unbounded_channel();
-        let cluster =
-            DemoCluster::start(folder.path(), 7, std::time::Duration::ZERO, true, events).await.unwrap();
+        let cluster = DemoCluster::start(folder.path(), 7, Duration::ZERO, true, events).await.unwrap();
         let request =
             |event, member: &str| text(cluster.handle(&ControlRequest { event, member: member.to_owned() }));
         let agents = cluster.agents().unwrap();
@@ -380,8 +390,7 @@ mod tests {
     async fn a_worker_can_be_configured_for_it_and_sees_no_password() {
         let folder = tempfile::tempdir().unwrap();
         let (events, _sentences) = unbounded_channel();
-        let cluster =
-            DemoCluster::start(folder.path(), 7, std::time::Duration::ZERO, false, events).await.unwrap();
+        let cluster = DemoCluster::start(folder.path(), 7, Duration::ZERO, false, events).await.unwrap();
         let environment = cluster.environment(folder.path());
         assert_eq!(cluster.secrets().len(), MEMBERS.len());
         for (name, password) in cluster.secrets() {

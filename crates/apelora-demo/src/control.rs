@@ -77,7 +77,7 @@ pub enum ControlError {
     #[error("no demo serves its API at port {0}; leave --demo out for the newest one")]
     NoDemoAt(u16),
     /// The directory belongs to another user, or others can access it.
-    #[error("the folder {folder} of the running demos is not private ({problem}); remove it")]
+    #[error("the directory {folder} of the running demos is not private ({problem}); remove it")]
     NotPrivate {
         /// The directory of the control sockets.
         folder: PathBuf,

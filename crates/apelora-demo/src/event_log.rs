@@ -1,5 +1,7 @@
 //! Prints the demo's events: the worker's messages and new rows of the audit trail.
 
+use crate::DemoCluster;
+use apelora_worker::Notice;
 use std::io::{self, Write as _};
 use std::time::Duration;
 
@@ -59,8 +61,9 @@ impl AuditReader {
 /// Prints events until the worker's channel closes.
 ///
 /// The events are the worker's messages, the failures that users caused, and new audit rows.
-pub async fn print_events<S: ToString>(
-    mut notices: UnboundedReceiver<S>,
+pub async fn print_events(
+    cluster: DemoCluster,
+    mut notices: UnboundedReceiver<Notice>,
     mut failures: UnboundedReceiver<String>,
     mut trail: AuditReader,
     now: fn() -> PrimitiveDateTime,
@@ -68,8 +71,8 @@ pub async fn print_events<S: ToString>(
     let mut ticker = interval(POLL_INTERVAL);
     loop {
         let sentences = tokio::select! {
-            sentence = notices.recv() => match sentence {
-                Some(sentence) => vec![sentence.to_string()],
+            notice = notices.recv() => match notice {
+                Some(notice) => [notice.to_string()].into_iter().chain(failover_summary(&cluster, &notice)).collect(),
                 None => return,
             },
             Some(sentence) = failures.recv() => vec![sentence],
@@ -79,6 +82,19 @@ pub async fn print_events<S: ToString>(
             print(timestamped(now(), &sentence)).await;
         }
     }
+}
+
+/// Says how long a failover took, if `notice` reports its end.
+fn failover_summary(cluster: &DemoCluster, notice: &Notice) -> Option<String> {
+    let Notice::Recovered { member, restarted: restarted @ 1.., moved, stayed, gave_up } = notice else {
+        return None;
+    };
+    let seconds = cluster.time_since_failure(member.as_str())?.as_secs();
+    let instances = match moved + stayed + gave_up {
+        0 => "All its instances".to_owned(),
+        others => format!("{restarted} of its {} instances", restarted + others),
+    };
+    Some(format!("{member} was fenced. {instances} run again, {seconds} s after the failure."))
 }
 
 /// Prefixes `sentence` with the time of day, and escapes it for the terminal.

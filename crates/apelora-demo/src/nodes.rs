@@ -74,7 +74,8 @@ fn with_reference(reference: &str, entry: NewEntry) -> Operation {
 pub(crate) fn entries(now: PrimitiveDateTime) -> Vec<(&'static str, i64, Operation, Authority)> {
     let operator = || authority(Scope::System, "dc-operator", "operations");
     let finance = || authority(Scope::Owner, "finance-admin", "finance");
-    let research = || authority(Scope::Owner, "research-admin", "research");
+    let platform = || authority(Scope::System, "platform-team", "operations");
+    let licensing = || authority(Scope::System, "licence-team", "operations");
     let vision = || authority(Scope::Lessee, "vision-member", "vision");
     let network = || authority(Scope::System, "network-team", "operations");
     let change =
@@ -110,10 +111,16 @@ pub(crate) fn entries(now: PrimitiveDateTime) -> Vec<(&'static str, i64, Operati
             },
             Authority::service(CONDUCTOR),
         ),
-        // A hold by a lessee, and a node with entries of all three scopes.
+        // A hold by a lessee.
         ("rack2-n1", 26, hold(OPERATOR_HOLD, "benchmark until Friday, do not reboot"), vision()),
-        ("rack2-n2", 50, hold(OPERATOR_HOLD, "driver rollout"), vision()),
-        ("rack2-n2", 30, hold(OPERATOR_HOLD, "waiting for the licence server"), research()),
+        // Three teams hold one node. Their references keep a plain `maintenance unset` from releasing it.
+        ("rack2-n2", 50, with_reference("CHG-2188", new_entry(OPERATOR_HOLD, "driver rollout")), platform()),
+        (
+            "rack2-n2",
+            30,
+            with_reference("INC-512", new_entry(OPERATOR_HOLD, "waiting for the licence server")),
+            licensing(),
+        ),
         (
             "rack2-n2",
             4,

@@ -23,7 +23,7 @@ pub(crate) struct DemoArgs {
 pub(crate) enum DemoCommand {
     /// Crash a server of the running demo.
     ///
-    /// Its power stays on. Until it is switched off, nobody can know whether it still writes to storage.
+    /// Its power stays on. Until it is powered off, nobody can know whether it still writes to storage.
     Break(DemoBreakArgs),
     /// Freeze a server of the running demo.
     ///

@@ -49,11 +49,9 @@ fn the_first_printed_address_serves_the_fleet_and_nothing_stays() {
                 "legacy system",
                 "legal_hold system",
                 "operator_hold lessee",
-                "operator_hold owner",
                 "operator_hold system"
             ]
         );
-        demo.out("Ctrl-C");
         let (code, _, err) = demo.stop(signal);
         assert_eq!(code, Some(0), "{err}");
         assert_eq!(files(temporary.path()), 0, "the demo left something behind");
@@ -87,8 +85,7 @@ fn output_that_nobody_reads_stops_neither_the_api_nor_the_exit() {
     let mut command = apelora(dir.path(), &environment, &["demo", "--listen", "127.0.0.1:0"]);
     let demo = Running::start(command.stdout(pipe.try_clone().unwrap()));
     let mut lines = BufReader::new(&output).lines().map(Result::unwrap);
-    let at = address(&lines.next().unwrap());
-    lines.find(|line| line.contains("Ctrl-C")).unwrap();
+    let at = address(&lines.find(|line| line.contains("http://")).unwrap());
     // This thread fills the pipe, and ends when the pipe is closed.
     std::thread::spawn(move || while pipe.write_all(b".").is_ok() {});
 

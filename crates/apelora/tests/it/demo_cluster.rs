@@ -24,7 +24,6 @@ impl Demo {
         let mut command = command(temporary.path(), &["demo", "--listen", "127.0.0.1:0"]);
         let running = Running::start(&mut command);
         let api_address = address(&running.out("http://"));
-        running.out("Ctrl-C");
         running.out("This worker leads");
         Self { temporary, running, api_address }
     }
@@ -117,13 +116,13 @@ fn a_broken_server_is_fenced_and_its_node_has_a_fault() {
     demo.ok(&["break", "s3"]);
     demo.wait_for_line("Your command: s3 has crashed");
     demo.wait_for_line("The cluster reports s3 as Offline; if it stays Offline for 30 s");
-    demo.wait_for_line("the decision to switch s3 off is stored");
+    demo.wait_for_line("the decision to power off s3 is stored");
     demo.wait_for_line("s3's BMC reads On.");
     demo.wait_for_line("The power-off of s3 is permitted.");
     demo.wait_for_line("accepted the power-off");
     demo.running.out_all(&[
         "s3's BMC reads Off.",
-        "s3 is proven off by its power",
+        "s3 is fenced by its BMC",
         "audit: cluster.member.power_off of s3, success/powered_off",
         "audit: cluster.member.fenced of s3, success",
         "audit: maintenance.asserted of s3, success",
@@ -154,7 +153,7 @@ fn a_broken_server_is_fenced_and_its_node_has_a_fault() {
     // keeps its quorum without both.
     demo.ok(&["break", "s3"]);
     demo.ok(&["break", "s4"]);
-    demo.running.out_all(&["s3 is not switched off", "s4 is not switched off"]);
+    demo.running.out_all(&["s3 is not powered off", "s4 is not powered off"]);
     demo.stop();
 }
 
@@ -165,10 +164,9 @@ fn half_of_the_cluster_is_never_switched_off_and_is_proven_off_when_its_power_is
     // A server that has already failed can still lose power.
     demo.ok(&["break", "s2", "--lose-power"]);
     demo.ok(&["break", "s4", "--lose-power"]);
-    let refused = demo.wait_for_line("is not switched off");
+    let refused = demo.wait_for_line("is not powered off");
     assert!(refused.contains("Half or more of the members are Offline"), "{refused}");
-    let mut proven =
-        [demo.wait_for_line("is proven off by its power"), demo.wait_for_line("is proven off by its power")];
+    let mut proven = [demo.wait_for_line("is fenced by its BMC"), demo.wait_for_line("is fenced by its BMC")];
     proven.sort();
     assert!(proven[0] != proven[1], "{proven:?}");
     let audit = demo.api_json(&["audit", "list", "--action", "cluster.member.power_off"]);
@@ -189,7 +187,7 @@ fn a_person_confirms_one_of_two_lost_servers_and_reads_what_became_of_it() {
     until(|| run(demo.temporary.path(), &endpoint, &["member", "show", "s2"]).out.contains("web2"));
     demo.ok(&["break", "s2"]);
     demo.ok(&["break", "s4"]);
-    demo.running.out_all(&["s2 is not switched off", "s4 is not switched off"]);
+    demo.running.out_all(&["s2 is not powered off", "s4 is not powered off"]);
 
     // The API shows the new status after a short delay.
     until(|| demo.api_command(&["fence", "explain", "s2"]).out.contains("\naction   watch\n"));
@@ -198,9 +196,9 @@ fn a_person_confirms_one_of_two_lost_servers_and_reads_what_became_of_it() {
     assert!(explained.contains(reason.as_str()) && explained.contains(reason.remedy()), "{explained}");
     assert!(explained.contains("2 of 4"), "the numbers: {explained}");
     let list = demo.api_command(&["member", "list"]).out;
-    assert!(list.contains("\nSomebody is needed:\n") && list.matches(" running ").count() == 2, "{list}");
+    assert!(list.contains("\nAction required:\n") && list.matches(" online ").count() == 2, "{list}");
     for member in ["s2", "s4"] {
-        let begin = format!("  {member}: NOT PROVEN OFF, silent for ");
+        let begin = format!("  {member}: offline and not fenced for ");
         let line = list.lines().find(|line| line.starts_with(&begin)).unwrap_or_else(|| panic!("{list}"));
         assert!(line.ends_with(&format!("`apelora member confirm-off {member}`.")), "{list}");
     }
@@ -223,10 +221,10 @@ fn a_person_confirms_one_of_two_lost_servers_and_reads_what_became_of_it() {
     let confirmed = demo.api_command(&confirm);
     assert!(confirmed.err.contains("You are about to confirm that s2 is off"), "{confirmed:?}");
     demo.running.out_all(&[
-        "s2 is proven off by a person's confirmation",
+        "s2 is fenced by a manual confirmation",
         "audit: cluster.member.confirmed_off of s2, success",
         "Instance web2 (project default) runs again on s",
-        "The recovery of s2 is complete: 1 instance restarted elsewhere",
+        "The failover of s2 is complete: 1 instance restarted on other servers",
         "audit: cluster.member.recovered of s2, success",
     ]);
     let shown = demo.api_command(&["member", "show", "s2"]).out;
@@ -269,7 +267,7 @@ fn what_was_done_is_told_and_what_cannot_be_done_is_refused() {
 
     let port = demo.api_address.rsplit(':').next().unwrap();
     demo.ok(&["cut", "s2", "--demo", port]);
-    demo.wait_for_line("Your command: s2 is cut off");
+    demo.wait_for_line("Your command: s2 is disconnected");
     assert!(demo.refused(&["heal", "s2", "--demo", "1"]).contains("no demo serves its API at port 1"));
     demo.ok(&["heal", "s2"]);
     let audit = demo.api_json(&["audit", "list"]);
@@ -359,7 +357,7 @@ fn printed_commands_stay_in_the_demo() {
         .unwrap();
     let said = String::from_utf8(shell.wait_with_output().unwrap().stdout).unwrap();
     assert!(
-        said.starts_with("No recovery has taken") && said.contains("incus would act on this host"),
+        said.starts_with("No failover has taken") && said.contains("incus would act on this host"),
         "{said}"
     );
     assert!(incus.accept().is_err(), "a command has left the demo");

@@ -12,7 +12,7 @@ use crate::commands::network_lease::show;
 use crate::output::{Format, print_message, print_raw, terminal_width};
 use crate::printable::printable;
 
-const NO_LEASE: &str = "The network lease is off. `apelora demo --network-lease` starts a demo with it.";
+const NO_LEASE: &str = "The network lease is disabled. `apelora demo --network-lease` starts a demo with it.";
 
 /// What a command asks of the demo.
 #[derive(Serialize, Deserialize)]

@@ -47,19 +47,14 @@ pub(super) fn run(args: DemoArgs, environment: &[(OsString, OsString)]) -> Resul
     let folder = tempfile::Builder::new().prefix(DEMO_FOLDER_PREFIX).tempdir()?;
     let socket_dir = socket_folder(environment, &std::env::temp_dir());
     let runtime = tokio::runtime::Runtime::new()?;
-    let result = runtime.block_on(serve(folder.path(), &args, &socket_dir, environment));
+    let result = runtime.block_on(serve(folder.path(), &args, &socket_dir));
     // A line that nobody reads must not prevent the exit.
     runtime.shutdown_timeout(Duration::from_secs(5));
     folder.close()?;
     result
 }
 
-async fn serve(
-    folder: &Path,
-    args: &DemoArgs,
-    socket_dir: &Path,
-    environment: &[(OsString, OsString)],
-) -> Result<(), CommandError> {
+async fn serve(folder: &Path, args: &DemoArgs, socket_dir: &Path) -> Result<(), CommandError> {
     let stop = signals::shutdown_signal()?;
     let url = format!("sqlite://{}", folder.join(DEMO_DATABASE).display());
     let database = DatabaseUrl::parse(&url).map_err(|e| CommandError::from_error(&e))?;
@@ -90,12 +85,16 @@ async fn serve(
     let env_file = cluster.write_environment(folder, &url)?;
     RunningDemo::prepare(folder, &url, &env_file)?;
     control.publish(folder)?;
-    // After `apelora login` or `setup`, a command without an endpoint goes to a real cluster.
-    let is_default =
-        port == DEFAULT_PORT && RunningDemo::addressed_by(environment).is_some_and(|demo| demo.url() == url);
-    print_raw(&introduction::text(&url, !is_default, &env_file, &cluster.bmc_map(), args.network_lease))?;
     let trail = event_log::AuditReader::from_now(store.clone()).await;
-    let printer = tokio::spawn(event_log::print_events(notices, failures, trail, system::now));
+    let events = event_log::print_events(cluster.clone(), notices, failures, trail, system::now);
+    let introduction = introduction::text(&url, args.network_lease);
+    // The events of the start wait in their channels, so that the introduction comes first.
+    let printer = tokio::spawn(async move {
+        introduction::wait_until_ready(&url).await;
+        if print_raw(&introduction).is_ok() {
+            events.await;
+        }
+    });
 
     let (stopping, stopped) = watch::channel(false);
     let until_stopped = |mut stopped: watch::Receiver<bool>| async move {
