@@ -70,20 +70,20 @@ pub(crate) struct Cli {
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Say whether anything is down, which servers are protected, and what to do.
+    /// Show whether anything is down, which servers are protected, and what to do.
     ///
-    /// Exit codes: 0 protected, 1 at risk, 2 something is down or nobody watches, 3 it cannot tell. A risk may need a
-    /// person too.
+    /// Exit codes: 0 protected, 1 at risk, 2 something is down or no worker is monitoring, 3 unknown. A risk may
+    /// require action too.
     Status(StatusArgs),
-    /// End the dry run: from now on, switch failed servers off and restart their instances.
+    /// Enable HA: end the dry run, and from now on fence failed servers and restart their instances.
     ///
-    /// It applies to all workers, waits until the leader has followed, and prints the verdict. A server that has
-    /// failed already is dealt with at once. The exit code is 1 if the leader does not follow.
+    /// It applies to all workers, waits until the leader has followed, and prints the status. A server that has failed
+    /// already is fenced at once. The exit code is 1 if the leader does not follow.
     Enable(SwitchArgs),
-    /// Go back to a dry run: switch nothing off and restart nothing, until `apelora enable`.
+    /// Disable HA: go back to a dry run, which fences and restarts nothing, until `apelora enable`.
     ///
-    /// A power-off, move or start that is under way is finished. It prints the verdict. The exit code is 1 if a
-    /// worker is too old to follow, or a member that has not failed has not confirmed the release of its network lease.
+    /// A power-off, move or start that is under way is finished. It prints the status. The exit code is 1 if a worker
+    /// is too old to follow, or a member that has not failed has not confirmed the release of its network lease.
     Disable(SwitchArgs),
     /// Set this host up to protect a cluster of Incus or LXD, or join it to a host that is set up.
     ///
@@ -104,7 +104,7 @@ pub(crate) enum Command {
     Server(ConfigArgs<ServerOptions>),
     /// Add typed maintenance to the API of a running Ironic, as a proxy in front of it.
     Gateway(ConfigArgs<GatewayOptions>),
-    /// Watch the cluster: switch failed servers off and restart their instances on other servers.
+    /// Monitor the cluster: fence failed servers and restart their instances on other servers.
     Worker(Box<WorkerArgs>),
     /// Make and restore backups, upgrade the database, and reconcile maintenance flags.
     #[command(subcommand)]
@@ -144,7 +144,7 @@ pub(crate) enum Command {
     /// Check policy files, and explain who may do what.
     #[command(subcommand)]
     Policy(PolicyCommand),
-    /// Show the cluster's members, lock them for planned work, and confirm that one is off.
+    /// Show the cluster's members, lock them for planned maintenance, and confirm that one is off.
     #[command(subcommand)]
     Member(Box<MemberCommand>),
     /// Show the cluster's instances.
@@ -155,19 +155,19 @@ pub(crate) enum Command {
     Incident(Box<IncidentCommand>),
     /// Show how long each instance and server was down, planned and unplanned.
     Availability(Box<AvailabilityArgs>),
-    /// Send messages when the verdict changes: by mail, to a phone or to a chat.
+    /// Send notifications when the status changes: by email, to PagerDuty, a phone or a chat.
     #[command(subcommand)]
     Notify(Box<NotifyCommand>),
     /// Add and check the management controllers (BMCs) of the servers.
     #[command(subcommand)]
     Bmc(Box<BmcCommand>),
-    /// Explain and replay decisions about switching servers off.
+    /// Explain and replay fencing decisions.
     #[command(subcommand)]
     Fence(Box<FenceCommand>),
     /// Show storage leases.
     #[command(subcommand)]
     Lease(Box<LeaseCommand>),
-    /// Protect servers without a BMC: a member that is cut off stops sending.
+    /// Self-fencing without a BMC: a member that loses its network lease isolates itself.
     #[command(subcommand)]
     NetworkLease(NetworkLeaseCommand),
     /// Read the audit trail.
@@ -178,13 +178,13 @@ pub(crate) enum Command {
     Settings(Box<SettingsCommand>),
     /// Write one file for a bug report, without secrets.
     ///
-    /// It has the versions, the verdict, the settings, the latest decisions and this host's logs. Run it as root. A
-    /// part that fails is noted in the file.
+    /// It has the versions, the status, the settings, the latest decisions and this host's logs. Run it as root. A part
+    /// that fails is noted in the file.
     Report {
         /// The file, which must not exist [default: apelora-report-HOST-TIME.txt]
         file: Option<PathBuf>,
     },
-    /// Print the versions of the program and of its API.
+    /// Print the versions of this binary and of its API.
     Version {
         #[command(flatten)]
         output: OutputArgs,
@@ -233,8 +233,8 @@ pub(crate) enum DbCommand {
 /// Options of `db backup`.
 #[derive(Debug, Args)]
 pub(crate) struct DbBackupArgs {
-    /// A folder, or a new file with an extension (default: /var/backups/apelora for the installed database, else the
-    /// database's own folder)
+    /// A directory, or a new file with an extension (default: /var/backups/apelora for the installed database, else the
+    /// database's own directory)
     pub(crate) path: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) database: DbArgs,
@@ -280,12 +280,12 @@ pub(crate) struct AdoptArgs {
     pub(crate) database: DbArgs,
 }
 
-/// Explain and replay decisions about switching servers off.
+/// Explain and replay fencing decisions.
 #[derive(Debug, Subcommand)]
 pub(crate) enum FenceCommand {
     /// Repeat decisions from their stored inputs. Reads JSON lines and prints one JSON line for each.
     Replay,
-    /// Explain the latest decision about a member, with all guards and the values they checked.
+    /// Explain the latest fencing decision about a member, beginning with the guards that refuse.
     Explain(FenceExplainArgs),
     /// Print the input of the decision behind a past power-off, for `apelora fence replay`.
     World(FenceWorldArgs),

@@ -4,6 +4,7 @@
 //! wrong usage or an invalid setting. `apelora status` has exit codes of its own.
 
 mod cli;
+mod colour;
 mod commands;
 #[cfg(test)]
 #[path = "../../apelora-host/src/generated_docs.rs"]
@@ -30,6 +31,7 @@ use apelora_host::{
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    commands::completion::answer_shell();
     let cli = cli::try_parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
     match commands::run(cli, system::environment()) {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,7 +1,9 @@
 //! Formats tables and text for the terminal.
 
+use apelora_client::api::Severity;
 use comfy_table::{ColumnConstraint, ContentArrangement, Row, presets};
 
+use crate::colour;
 use crate::printable::printable;
 
 /// The number of spaces between two columns.
@@ -77,6 +79,16 @@ impl<'a, T> Table<'a, T> {
         }
     }
 
+    /// Colours the cells of the column that was added last.
+    pub(crate) fn coloured(mut self, severity: impl Fn(&'a T) -> Severity) -> Self {
+        for (item, cells) in &mut self.rows {
+            if let Some(cell) = cells.last_mut() {
+                *cell = colour::mark(cell, severity(item));
+            }
+        }
+        self
+    }
+
     /// Formats the table with every cell in full. Returns `None` if it is wider than the terminal.
     pub(crate) fn render_if_it_fits(self, max_width: Option<usize>) -> Option<String> {
         let text = self.render(None);
@@ -100,7 +112,7 @@ impl<'a, T> Table<'a, T> {
         let mut table = comfy_table::Table::new();
         table.set_header(header).add_rows(self.rows.into_iter().map(|(_, cells)| cells));
         pages.widths = table.column_max_content_widths();
-        let mut text = layout(table, &self.fits, GAP, max_width);
+        let mut text = colour::resolve(&layout(table, &self.fits, GAP, max_width));
         if !is_first {
             text.drain(..text.find('\n').map_or(text.len(), |end| end + 1));
         }
@@ -212,10 +224,10 @@ mod tests {
             "Guard  Found        Do\nloop   a power-off  wait\n       was sent"
         );
         assert_eq!(table.render(None), "Guard  Found                 Do\nloop   a power-off was sent  wait");
-        let value = "The member is proven off.".to_owned();
+        let value = "The member is fenced.".to_owned();
         assert_eq!(
             render_fields([("because", value), ("id", "1".to_owned())], Some(24)),
-            "because  The member is\n         proven off.\nid       1"
+            "because  The member is\n         fenced.\nid       1"
         );
     }
 

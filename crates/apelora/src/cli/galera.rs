@@ -10,7 +10,7 @@ use clap::Subcommand;
 pub(crate) enum GaleraCommand {
     /// Print `keep-view` or `forget-view`, then `wait` or `alone POSITION`.
     Start {
-        /// MariaDB's data folder
+        /// MariaDB's data directory
         #[arg(long)]
         data: PathBuf,
         /// The file with the position from which this host last started alone
@@ -22,7 +22,7 @@ pub(crate) enum GaleraCommand {
     },
     /// Read MariaDB's status from standard input. Print `wait`, `warn` or `kill REASON`, then the next `--memory`.
     Watch {
-        /// MariaDB's data folder
+        /// MariaDB's data directory
         #[arg(long)]
         data: PathBuf,
         /// The seconds until the next poll

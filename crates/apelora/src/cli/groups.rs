@@ -12,11 +12,14 @@ const NAME_WIDTH: usize = 15;
 /// Each task with its commands.
 const GROUPS: [(&str, &[&str]); 8] = [
     (
-        "See what is going on",
+        "Check the status",
         &["status", "instance", "incident", "availability", "audit", "fence", "settings", "report"],
     ),
-    ("Protect a cluster", &["setup", "bmc", "notify", "enable", "disable", "lease", "network-lease"]),
-    ("Keep the hosts alike", &["host", "config"]),
+    (
+        "Configure high availability",
+        &["setup", "bmc", "notify", "enable", "disable", "lease", "network-lease"],
+    ),
+    ("Manage hosts and their shared configuration", &["host", "config"]),
     ("Work on servers", &["member", "hold", "node", "history"]),
     ("Control access", &["login", "logout", "user", "policy", "https"]),
     ("Run the services", &["server", "worker", "agent", "db"]),

@@ -8,26 +8,26 @@ use super::common_args::ClientArgs;
 use super::worker::{BmcAddArgs, BmcCertificateArgs, BmcCheckArgs, BmcMapArgs};
 use crate::config::DatabaseOptions;
 
-/// Show the cluster's members, lock them for planned work, and confirm that one is off.
+/// Show the cluster's members, lock them for planned maintenance, and confirm that one is off.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberCommand {
-    /// List the members with their state. Those that need a person come first.
+    /// List the members with their state. Those that require action come first.
     List(ClientArgs),
     /// Show all details of a member: guards, proofs, power-offs and instances.
     Show(MemberShowArgs),
-    /// Start and end planned work on a member's server.
+    /// Start and end planned maintenance on a member's server.
     #[command(subcommand)]
     Work(Box<WorkCommand>),
     /// Confirm that a member is off. Its instances then start on other members.
     ConfirmOff(ConfirmOffArgs),
-    /// Confirm that a member hangs and is not booting. It may then be switched off.
+    /// Confirm that a member hangs and is not booting. It may then be powered off.
     EndBoot(EndBootArgs),
     /// Dismiss the warning that a member may still run instances that were moved away.
     ///
-    /// Look at the processes on the member first: Incus does not list a copy that was left behind. The warning ends
-    /// by itself when the member reboots or is proven off.
+    /// Check the processes on the member first: Incus does not list a copy that was left behind. The warning ends by
+    /// itself when the member reboots or is fenced.
     Dismiss(DismissArgs),
-    /// Return the instances that a recovery took away from a member. Shows its plan first.
+    /// Failback: return the instances that a failover took from a member. Shows its plan first.
     ///
     /// Run it on the worker's host, with the worker's environment. A running instance is stopped, moved and
     /// started, unless it can be live-migrated. The exit code is 1 if a planned move did not succeed.
@@ -48,10 +48,10 @@ pub(crate) struct MemberShowArgs {
     pub(crate) common: ClientArgs,
 }
 
-/// Start and end planned work on a member's server.
+/// Start and end planned maintenance on a member's server.
 #[derive(Debug, Subcommand)]
 pub(crate) enum WorkCommand {
-    /// Lock a member's power, so that it is not switched off while you work on it.
+    /// Lock a member's power, so that it is not powered off while you work on it.
     ///
     /// Run it again to change the reason or the planned end. The lock stays until `member work stop`, even after the planned
     /// end.
@@ -94,7 +94,7 @@ pub(crate) struct WorkStartArgs {
 pub(crate) struct WorkStopArgs {
     /// Name of the member in the cluster
     pub(crate) member: String,
-    /// Why it is safe to release another person's lock. It is written to the audit trail
+    /// Why it is safe to release another user's lock. It is written to the audit trail
     #[arg(long, value_name = "TEXT")]
     pub(crate) note: Option<String>,
     /// Release the power lock even if the member is not Online. The member then counts as failed
@@ -194,13 +194,12 @@ pub(crate) struct MoveBackArgs {
 pub(crate) enum BmcCommand {
     /// Ask for the BMC of each member that has none, check it, and store its entry and password.
     ///
-    /// Run it as root on a worker's host. Nothing is switched off, and the worker needs no restart. The exit code
-    /// is 1 if a BMC that the flags describe has failed its check.
+    /// Run it as root on a worker's host. Nothing is powered off, and the worker needs no restart. The exit code is 1
+    /// if a BMC that the flags describe has failed its check.
     Add(Box<BmcAddArgs>),
     /// Connect to each BMC in the BMC map, and check its UUID and power state. Changes nothing.
     ///
-    /// Run it as root on the worker's host. The exit code is 1 if a BMC would be
-    /// unable to switch its server off.
+    /// Run it as root on the worker's host. The exit code is 1 if a BMC would be unable to power off its server.
     Check(BmcCheckArgs),
     /// Show the certificate of a member's BMC, and pin it in the BMC map once you confirm it.
     ///
@@ -231,6 +230,9 @@ pub(crate) struct BmcTrustArgs {
 pub(crate) struct FenceExplainArgs {
     /// Name of the member in the cluster
     pub(crate) member: String,
+    /// Also list the guards that hold
+    #[arg(long)]
+    pub(crate) all: bool,
     /// Print only the decision's input, for `apelora fence replay`
     #[arg(long)]
     pub(crate) world: bool,

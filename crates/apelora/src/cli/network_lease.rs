@@ -6,15 +6,15 @@ use clap::{Args, Subcommand, value_parser};
 
 use super::common_args::OutputArgs;
 
-/// Protect servers without a BMC: a member that is cut off stops sending.
+/// Self-fencing without a BMC: a member that loses its network lease isolates itself.
 #[derive(Debug, Subcommand)]
 pub(crate) enum NetworkLeaseCommand {
-    /// Switch the network lease on, or take in members that have changed.
+    /// Enable the network lease, or take in members that have changed.
     ///
     /// It offers each further network that the members share, says what can happen, asks, and tries each member's
     /// valve before any may arm. Options that are not given stay as they are while the lease is on. After an interruption, repeat it.
     Enable(NetworkLeaseArgs),
-    /// Switch the network lease off, once every member has confirmed its release.
+    /// Disable the network lease, once every member has confirmed its release.
     Disable {
         /// Do not ask
         #[arg(long, short)]
@@ -22,7 +22,7 @@ pub(crate) enum NetworkLeaseCommand {
     },
     /// Show each member's valve. It asks the members, and needs no database.
     Show(OutputArgs),
-    /// Let this host send and start Incus without a lease. Its instances must not run elsewhere.
+    /// Let this host send and start Incus without a lease. Its instances must not be running on other servers.
     ///
     /// It needs neither the database nor another member. It refuses on a member that knows that it is barred.
     OpenValve {

@@ -221,7 +221,7 @@ pub(crate) struct MaintenanceAddArgs {
 
 fn type_help() -> String {
     let types = entry_types::assertable_names();
-    format!("Type of the entry: {types}. Only a power_lock prevents Apelora from switching the server off")
+    format!("Type of the entry: {types}. Only a power_lock prevents Apelora from powering off the server")
 }
 
 /// Options of `node maintenance move`.
@@ -318,7 +318,7 @@ pub(crate) struct MaintenanceRemoveArgs {
     /// Release only entries of this type
     #[arg(long = "type", value_name = "TYPE", requires = "matching")]
     pub(crate) entry_type: Option<String>,
-    /// Why it is right to release a legal hold, or another person's power lock. It is written to the audit trail
+    /// Why it is right to release a legal hold, or another user's power lock. It is written to the audit trail
     #[arg(long, value_name = "TEXT", conflicts_with = "all")]
     pub(crate) note: Option<String>,
     /// Do not ask on a terminal before --ref ends the holds of several people

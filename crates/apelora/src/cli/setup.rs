@@ -16,7 +16,7 @@ pub(crate) struct SetupArgs {
     #[arg(long, requires = "join")]
     pub(crate) discard_differences: bool,
     /// Bring a lost installation back, from this copy of /etc/apelora of a worker's host
-    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["join", "admin", "admin_password_file"])]
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["join", "admin", "admin_password_file"])]
     pub(crate) restore: Option<PathBuf>,
     /// With --restore: the backup of the database. Leave it out for a database that you run yourself
     #[arg(long, value_name = "FILE", requires = "restore", conflicts_with_all = ["database_url", "database_url_file"])]

@@ -7,7 +7,7 @@ use super::ClientArgs;
 /// Options of `status`.
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {
-    /// Keep running, and print the verdict again whenever it changes
+    /// Keep running, and print the status again whenever it changes
     #[arg(long)]
     pub(crate) watch: bool,
     #[command(flatten)]

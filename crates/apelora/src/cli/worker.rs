@@ -11,7 +11,7 @@ use crate::config::{BmcCheckOptions, StorageLeaseCheckOptions, StorageLeaseHosts
 /// Options of `worker`.
 #[derive(Debug, Args)]
 pub(crate) struct WorkerArgs {
-    /// Make decisions and record them in the audit trail, but switch nothing off and restart nothing, even after
+    /// Make decisions and record them in the audit trail, but power nothing off and restart nothing, even after
     /// `apelora enable`. For a dry run that `apelora enable` ends, use the setting dry_run [env: APELORA_DRY_RUN]
     #[arg(long)]
     pub(crate) dry_run: bool,

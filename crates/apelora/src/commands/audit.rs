@@ -268,7 +268,7 @@ mod tests {
             node_name: None,
             member: Some(member.to_owned()),
             hardware_uuid: None,
-            summary: format!("{member} is not switched off."),
+            summary: format!("{member} is not powered off."),
             evidence: None,
         };
         let rows = [
@@ -284,7 +284,7 @@ mod tests {
         let counts: Vec<_> = merge_repeats(&rows).iter().map(|repeated| repeated.count).collect();
         assert_eq!(counts, [3, 1, 1, 1, 1, 1]);
         let text = table(&rows, &mut LongTable::default(), None);
-        assert!(text.contains("3 times until 2026-11-30T02:04:00+00:00: s4 is not switched off."), "{text}");
+        assert!(text.contains("3 times until 2026-11-30T02:04:00+00:00: s4 is not powered off."), "{text}");
 
         let newest_first: Vec<_> = rows.into_iter().rev().collect();
         let run = merge_repeats(&newest_first).into_iter().find(|run| run.count == 3).unwrap();

@@ -33,12 +33,12 @@ fn render(all: &Availability, days: u16, max_width: Option<usize>) -> String {
         return "No downtime is known: no worker has recorded any time yet.".to_owned();
     };
     let mut text = format!(
-        "{} Of the last {days} days, Apelora watched {}",
+        "{} Of the last {days} days, Apelora monitored {}",
         availability_sentences(all, period),
         format_downtime(period.watched_secs)
     );
     if period.not_watched_secs > 0 {
-        text += &format!(", and was not watching for {}", format_downtime(period.not_watched_secs));
+        text += &format!(", and was not monitoring for {}", format_downtime(period.not_watched_secs));
     }
     if period.unknown_secs > 0 {
         text += &format!(". Nothing is known about the time before {} UTC", short_time(since));

@@ -159,7 +159,7 @@ impl Walk<'_> {
         let outcome = if self.files.store(member, &entry, password)? { "stored" } else { "unchanged" };
         let name = printable(member.as_str());
         let verified = if row.unverified.is_empty() {
-            format!("The BMC is that of {name}, and the account may switch it off.")
+            format!("The BMC is that of {name}, and the account may power it off.")
         } else {
             "The BMC accepts the account, but not everything could be verified.".to_owned()
         };

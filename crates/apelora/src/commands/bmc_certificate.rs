@@ -59,7 +59,7 @@ pub(super) fn run(args: BmcCertificateArgs, environment: &EnvVars) -> Result<(),
         map.get(&name).ok_or_else(|| CommandError::escaped(format!("the BMC map does not name {member}")))?;
     let (_, bmc, address) = redfish_provider(entry).ok_or_else(|| {
         CommandError::escaped(format!(
-            "{member} is not switched off over Redfish, and only Redfish has certificates"
+            "{member} is not powered off over Redfish, and only Redfish has certificates"
         ))
     })?;
     let certificate = runtime.block_on(fetch_certificate(address, TIMEOUT)).map_err(CommandError::escaped)?;
@@ -228,7 +228,7 @@ fn write_pin(
             Ok(after)
         } else {
             Err(CommandError::escaped(
-                "nothing was written: the entry could not be changed; write the line by hand",
+                "nothing was written: the entry could not be changed; write the line manually",
             ))
         }
     })

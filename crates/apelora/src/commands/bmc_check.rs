@@ -71,14 +71,14 @@ pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), Comma
             print(format, "", &rows)?;
         }
         return Err(CommandError::Failed(format!(
-            "the BMC map is empty: there is no BMC to switch off {servers}. `apelora bmc add` asks for each"
+            "the BMC map is empty: there is no BMC to power off {servers}. `apelora bmc add` asks for each"
         )));
     }
     let mut text = render(&rows);
     if only.is_none() && !unmapped.is_empty() {
         let note = format!(
-            "not in the map: {names}. Apelora does not switch off a server that the map does not name; `apelora bmc add` \
-             asks for its BMC"
+            "not in the map: {names}. Apelora does not power off a server that the map does not name; `apelora bmc \
+             add` asks for its BMC"
         );
         if format == Format::Text {
             text.push_str(&format!("\n\n{note}"));

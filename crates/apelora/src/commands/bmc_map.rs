@@ -32,7 +32,8 @@ pub(super) fn run(args: BmcMapArgs, environment: EnvVars) -> Result<(), CommandE
     for (member, uuid) in hardware.members() {
         let Some(uuid) = uuid else {
             print_message(&format!(
-                "warning: {} reports no hardware UUID and is left out. Add it by hand, with the UUID that its BMC reports",
+                "warning: {} reports no hardware UUID and is left out. Add it manually, with the UUID that its BMC \
+                 reports",
                 printable(member.as_str())
             ));
             continue;

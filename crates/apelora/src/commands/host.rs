@@ -349,7 +349,7 @@ fn wait_for_worker(files: &Files, name: &str) -> Result<(), CommandError> {
         match agents.ask_all::<HostReport>(host.clone(), Request::Refresh)?.remove(name) {
             Some(Ok(HostReport { problem: Some(problem), .. })) => {
                 return Err(CommandError::escaped(format_args!(
-                    "{name}: {problem}. Mend that, and run `apelora setup` there"
+                    "{name}: {problem}. Fix that, and run `apelora setup` there"
                 )));
             }
             Some(Ok(report)) if report.version >= joined.version.number && !report.is_preparing => {

@@ -43,7 +43,7 @@ pub(super) fn run(command: IncidentCommand, environment: EnvVars) -> Result<(), 
                     "{text}\n\nThe cluster has not been watched since {since} UTC, so an incident may be missing."
                 ),
                 (None, Some(time)) => format!(
-                    "{text}\n\nApelora was not watching for {time} of the last 30 days, so an incident may be missing."
+                    "{text}\n\nApelora was not monitoring for {time} of the last 30 days, so an incident may be missing."
                 ),
                 (None, None) => text,
             };

@@ -127,8 +127,8 @@ pub(super) fn ironic_work(client: &Client, nodes: &[String]) -> Vec<String> {
         let state = state.filter(|state| target.is_some() && !state.ends_with("failed") && *state != "error");
         if let Some(work) = state.or(power) {
             sentences.push(format!(
-                "Ironic is at work on {} ({work}), and may still switch the server on or reset it. Wait for \
-                 that to end before you touch the server.",
+                "Ironic is at work on {} ({work}), and may still power on the server or reset it. Wait for that to \
+                 end before you touch the server.",
                 node.text("name").or(node.text("uuid")).unwrap_or_default()
             ));
         }
@@ -146,8 +146,8 @@ pub(super) fn warn_if_not_power_locked(client: &Client, nodes: &[String], format
     let names: Vec<_> = unlocked.map(|member| member.name).collect();
     if let Some(first) = names.first() {
         print_message(&printable(&format!(
-            "This does not keep {} from being switched off after a failure: only the type {POWER_LOCK} does. Before you work on \
-             the server: apelora member work start {first} --reason TEXT",
+            "This does not keep {} from being powered off after a failure: only the type {POWER_LOCK} does. Before \
+             you work on the server: apelora member work start {first} --reason TEXT",
             names.join(", ")
         )));
     }

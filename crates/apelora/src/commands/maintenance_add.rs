@@ -22,8 +22,8 @@ use crate::printable::printable;
 use crate::table::render_fields;
 use crate::{prompt, system};
 
-const WINDOW_NOTE: &str = "A window ends by itself, even during work. Where Ironic manages the node, it then switches the \
-                           server on again. For work on hardware, also add a power_lock.";
+const WINDOW_NOTE: &str = "A window ends by itself, even during work. Where Ironic manages the node, it then powers \
+                           the server on again. For work on hardware, also add a power_lock.";
 
 const UNSET_NOTE: &str = "This hold has no reference, so a plain `maintenance unset` can release it. Operators can prevent \
                           that with --ref.";

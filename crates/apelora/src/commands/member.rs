@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use apelora_client::api::{
-    Check, Condition, FenceRecord, GuardOutcome, Instance, Leader, MapEntry, Member, MemberDetail,
-    MemberVerdict, ServerStatus, Status, StoredProof,
+    Check, Condition, Explanation, FenceRecord, GuardOutcome, Instance, Leader, MapEntry, Member,
+    MemberDetail, MemberVerdict, ServerStatus, Status, StoredProof,
 };
 use apelora_client::{Client, ClientError};
 use apelora_fencing::{ReasonCode, Way};
@@ -25,6 +25,8 @@ use crate::output::{Format, print, print_raw, terminal_width};
 use crate::printable::{printable, printable_json, whole_seconds};
 use crate::prompt;
 use crate::table::{Fit, Table, hanging_indent, render_fields};
+
+const REFUSING: &str = "Guards that refuse a power-off";
 
 pub(super) fn run(command: MemberCommand, environment: EnvVars) -> Result<(), CommandError> {
     match command {
@@ -91,7 +93,7 @@ pub(super) fn status_text(member: &Member) -> String {
 fn judged_status(decision: &MemberVerdict) -> &str {
     match &decision.status {
         Some(status) => status.as_str(),
-        None if decision.reasons.iter().any(|reason| *reason == ReasonCode::ViewUnreadable) => "not known",
+        None if decision.reasons.iter().any(|reason| *reason == ReasonCode::ViewUnreadable) => "unknown",
         None => "not listed",
     }
 }
@@ -125,28 +127,18 @@ pub(super) fn ago(secs: f64) -> String {
 
 fn show(args: MemberShowArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(args.common, environment)?;
-    let (detail, status) = api_client::block_on(async {
-        Ok((client.member(&args.member).await?, verdict(&client, format).await?))
+    let (detail, status, pages) = api_client::block_on(async {
+        Ok((client.member(&args.member).await?, verdict(&client, format).await?, client.pages_url().await?))
     })?;
-    print(format, &detail_text(&detail, status.as_ref()), &detail)
+    print(format, &detail_text(&detail, status.as_ref(), &pages), &detail)
 }
 
-fn detail_text(detail: &MemberDetail, status: Option<&Status>) -> String {
+fn detail_text(detail: &MemberDetail, status: Option<&Status>, pages: &str) -> String {
     let member = &detail.member;
     let server = status.and_then(|status| status.server(&member.name));
     let mut text = heading(&member.name, &member.condition, &detail.leader);
     let summary = [
-        (
-            "state",
-            Some(
-                status::state_text(
-                    member.condition.state,
-                    member.is_cut_off(),
-                    member.network_lease.as_ref(),
-                )
-                .to_owned(),
-            ),
-        ),
+        ("state", Some(member.shown_state().label().to_owned())),
         ("protected", server.map(status::protection_text)),
         ("protected by", server.and_then(ServerStatus::protection)),
         ("instances", server.map(|server| server.instances.to_string())),
@@ -156,7 +148,8 @@ fn detail_text(detail: &MemberDetail, status: Option<&Status>) -> String {
     let findings = status.iter().flat_map(|status| &status.findings).filter(|finding| {
         finding.members.contains(&member.name) && finding.code != member.condition.state.as_str()
     });
-    for section in status::render_findings(findings, terminal_width()) {
+    let actions = status::render_actions(findings.clone(), pages, terminal_width());
+    for section in actions.into_iter().chain(status::render_other_findings(findings, terminal_width())) {
         text.push_str(&format!("\n\n{section}"));
     }
     if !detail.instances.is_empty() {
@@ -326,7 +319,8 @@ fn end_boot(args: EndBootArgs, environment: EnvVars) -> Result<(), CommandError>
     let ended = api_client::block_on(client.end_boot(&member, &reason))?;
     let sentence = if ended.was_booting {
         format!(
-            "{member} no longer counts as booting. If it stays silent, it counts as failed; `apelora status` says what follows."
+            "{member} no longer counts as booting. If it stays offline, it counts as failed; `apelora status` says \
+             what follows."
         )
     } else {
         format!("{member} did not count as booting. Nothing was changed.")
@@ -361,52 +355,67 @@ pub(super) fn explain(args: FenceExplainArgs, environment: EnvVars) -> Result<()
         return print_raw(&format!("{}\n", printable_json(&world.to_string())));
     }
     let mut text = heading(&explanation.member, &explanation.condition, &explanation.leader);
-    match &explanation.judged {
-        None => text.push_str("No decision was made about this member yet."),
-        Some(decision) => text.push_str(&render_fields(
-            [
-                ("member", explanation.member.clone()),
-                ("decided", ago(decision.age_secs)),
-                ("status", judged_status(decision).to_owned()),
-                ("action", decision.action.to_string()),
-                ("because", decision.sentence.clone()),
-            ]
-            .into_iter()
-            .chain(
-                explanation
-                    .condition
-                    .obstacle()
-                    .map(|reason| ("to do", reason.remedy_for(&explanation.member))),
-            )
-            .chain(explanation.network_lease.as_ref().map(|lease| ("network lease", lease.clause.clone()))),
-            terminal_width(),
-        )),
-    }
-    if !explanation.guards.is_empty() {
-        push_section(&mut text, "Guards", &guards_text(&explanation.guards));
-        if explanation.network_lease.is_some() {
-            text.push_str("\n\nThe guards about the BMC forbid only a power-off, and not the proof by the network lease.");
-        }
+    let (refusing, holding) = guards_text(&explanation.guards, args.all);
+    let parts = [refusing, Some(decision_text(&explanation)), holding];
+    text.push_str(&parts.into_iter().flatten().collect::<Vec<_>>().join(
+        "
+
+",
+    ));
+    if !explanation.guards.is_empty() && explanation.network_lease.is_some() {
+        text.push_str(
+            "
+
+The guards about the BMC forbid only a power-off, and not fencing by the network lease.",
+        );
     }
     print(format, &text, &explanation)
 }
 
-/// Formats every guard with its full explanation, reason code and remedy.
-///
-/// Without a member list, the other guards would judge, and advise on, what was not read.
-fn guards_text(guards: &[GuardOutcome]) -> String {
-    let lacks_list =
-        |guard: &&GuardOutcome| guard.reason.as_ref().is_some_and(|it| *it == ReasonCode::ViewUnreadable);
-    match guards.iter().find(lacks_list) {
-        Some(view) => format!(
-            "{}\nThe other guards are shown once the member list can be read.",
-            guard_lines(std::slice::from_ref(view))
-        ),
-        None => guard_lines(guards),
-    }
+fn decision_text(explanation: &Explanation) -> String {
+    let Some(decision) = &explanation.judged else {
+        return "No decision was made about this member yet.".to_owned();
+    };
+    // A guard that refuses has said both already.
+    let is_new = |text: &String| {
+        let refusing = || explanation.guards.iter().filter(|guard| !guard.holds);
+        !refusing().any(|guard| guard.sentence == *text || guard.remedy.as_ref() == Some(text))
+    };
+    let remedy = explanation.condition.obstacle().map(|reason| reason.remedy_for(&explanation.member));
+    render_known_fields([
+        ("member", Some(explanation.member.clone())),
+        ("decided", Some(ago(decision.age_secs))),
+        ("status", Some(judged_status(decision).to_owned())),
+        ("action", Some(decision.action.to_string())),
+        ("because", Some(decision.sentence.clone()).filter(is_new)),
+        ("to do", remedy.filter(is_new)),
+        ("network lease", explanation.network_lease.as_ref().map(|lease| lease.clause.clone())),
+    ])
 }
 
-fn guard_lines(guards: &[GuardOutcome]) -> String {
+/// Formats the guards that refuse, and those that hold. Unless `lists_all` is set, the latter are only counted.
+fn guards_text(guards: &[GuardOutcome], lists_all: bool) -> (Option<String>, Option<String>) {
+    let section = |heading: &str, guards: &[&GuardOutcome]| {
+        (!guards.is_empty()).then(|| format!("{heading}\n{}", guard_lines(guards)))
+    };
+    let lacks_list =
+        |guard: &&GuardOutcome| guard.reason.as_ref().is_some_and(|it| *it == ReasonCode::ViewUnreadable);
+    // Without a member list, the other guards would judge, and advise on, what was not read.
+    if let Some(view) = guards.iter().find(lacks_list) {
+        let note = "The other guards are shown once the member list can be read.";
+        return (section(REFUSING, &[view]), Some(note.to_owned()));
+    }
+    let (holding, refusing): (Vec<_>, Vec<_>) = guards.iter().partition(|guard| guard.holds);
+    let holding = if lists_all || holding.len() <= 1 {
+        section("Guards that hold", &holding)
+    } else {
+        Some(format!("{} guards hold. Add --all to list them.", holding.len()))
+    };
+    (section(REFUSING, &refusing), holding)
+}
+
+/// Formats each guard with its full explanation, reason code and remedy.
+fn guard_lines(guards: &[&GuardOutcome]) -> String {
     let widest = guards.iter().map(|guard| guard.guard.as_str().chars().count()).max().unwrap_or(0);
     let mut lines = Vec::new();
     for guard in guards {
@@ -440,8 +449,25 @@ mod tests {
 
     #[test]
     fn without_a_member_list_no_other_guard_gives_advice() {
-        let text = guards_text(&[ReasonCode::ViewUnreadable, ReasonCode::IncusHealingOn].map(refusal));
+        let text = guards_text(&[ReasonCode::ViewUnreadable, ReasonCode::IncusHealingOn].map(refusal), true)
+            .0
+            .unwrap();
         assert!(text.contains("view_unreadable") && !text.contains("healing"), "{text}");
+    }
+
+    #[test]
+    fn guards_that_hold_are_folded() {
+        let holding = GuardOutcome {
+            holds: true,
+            reason: None,
+            sentence: "It holds.".to_owned(),
+            ..refusal(ReasonCode::NotMapped)
+        };
+        let guards = [holding.clone(), refusal(ReasonCode::NotMapped), holding];
+        let (refusing, folded) = guards_text(&guards, false);
+        assert!(refusing.is_some_and(|text| text.contains("not_mapped") && !text.contains("It holds.")));
+        assert_eq!(folded.unwrap(), "2 guards hold. Add --all to list them.");
+        assert_eq!(guards_text(&guards, true).1.unwrap().matches("It holds.").count(), 2);
     }
 
     #[test]
@@ -465,7 +491,7 @@ mod tests {
     #[test]
     fn every_reason_is_explained_with_its_sentence_and_its_remedy() {
         for reason in ReasonCode::ALL {
-            let text = guards_text(&[refusal(*reason)]);
+            let text = guards_text(&[refusal(*reason)], false).0.unwrap();
             for part in [reason.as_str(), reason.sentence(), reason.remedy()] {
                 assert!(text.contains(part), "{text}");
             }

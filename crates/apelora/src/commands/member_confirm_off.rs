@@ -43,8 +43,8 @@ pub(super) fn run(args: ConfirmOffArgs, environment: EnvVars) -> Result<(), Comm
     // Skip this check for an Online member: the API refuses that confirmation with its own explanation.
     if running_power(&detail.member).is_some() && !although_it_reads_on && !detail.member.online {
         return Err(CommandError::Failed(format!(
-            "not confirmed: the BMC of {member} reports that the server runs. Look at the server. Only if you see that it is \
-             off, repeat this with --although-it-reads-on"
+            "not confirmed: the BMC of {member} reports that the server runs. Check the server. Only if you see that \
+             it is off, repeat this with --although-it-reads-on"
         )));
     }
     let reason = prompt::reason(reason_arg, "How do you know that it is off?")?;
@@ -105,7 +105,7 @@ fn summary(detail: &MemberDetail) -> String {
         text.push_str(&format!("ITS BMC READS {state} ({}).\n", ago(power.age_secs)));
     }
     if member.condition.will_be_switched_off {
-        text.push_str("APELORA WILL SWITCH IT OFF: no confirmation is needed. Wait for that.\n");
+        text.push_str("APELORA WILL FENCE IT: no confirmation is needed. Wait for that.\n");
     }
     text.push('\n');
     text.push_str(&render_fields(rows, terminal_width()));
@@ -117,13 +117,12 @@ fn summary(detail: &MemberDetail) -> String {
 fn consequences(member: &Member) -> String {
     let start = member.instances.restart;
     let effect = match start {
-        0 => "none of its known instances starts elsewhere".to_owned(),
+        0 => "none of its known instances starts on other servers".to_owned(),
         1 => "one of its instances starts on another member".to_owned(),
         _ => format!("{start} of its instances start on other members"),
     };
     format!(
-        "Consequences: {effect}. IF THE SERVER STILL RUNS, {DOUBLE_RUN_WARNING}. Your confirmation \
-         switches nothing off."
+        "Consequences: {effect}. IF THE SERVER STILL RUNS, {DOUBLE_RUN_WARNING}. Your confirmation powers nothing off."
     )
 }
 

@@ -35,7 +35,7 @@ pub(super) fn render(list: &Members, status: Option<&Status>, max_width: Option<
     parts.extend(
         status
             .filter(|status| !status.servers.is_empty())
-            .map(|status| status::server_table(&status.servers, max_width)),
+            .map(|status| status::server_table(&status.servers, true, max_width)),
     );
     // A healthy member is listed too if its sentence says more, as for one that is Blocked.
     let says_more =
@@ -54,9 +54,9 @@ pub(super) fn render(list: &Members, status: Option<&Status>, max_width: Option<
     let mut by_valve = BTreeMap::<_, Vec<_>>::new();
     valves.for_each(|(valve, name)| by_valve.entry(valve).or_default().push(name));
     for (heading, items) in [
-        ("Somebody is needed:", urgent.iter().map(describe).collect::<Vec<_>>()),
+        ("Action required:", urgent.iter().map(describe).collect::<Vec<_>>()),
         ("Other states:", others.iter().map(describe).collect()),
-        ("Locked for planned work:", locks.collect()),
+        ("Locked for planned maintenance:", locks.collect()),
         (
             "Valves:",
             by_valve.iter().map(|(valve, names)| format!("{}: {valve}.", names.join(", "))).collect(),
@@ -68,7 +68,7 @@ pub(super) fn render(list: &Members, status: Option<&Status>, max_width: Option<
         }
     }
     if let Some(problem) = list.map.as_ref().and_then(|map| map.problem.as_ref()) {
-        parts.push(format!("The BMC map is invalid, so nothing is switched off: {}", printable(problem)));
+        parts.push(format!("The BMC map is invalid, so nothing is powered off: {}", printable(problem)));
     }
     if status.is_some_and(|status| status.needs_person && status.level() == Level::AtRisk) {
         parts.push("`apelora status` says what to do.".to_owned());

@@ -62,7 +62,7 @@ pub(super) fn run(args: MoveBackArgs, environment: EnvVars) -> Result<(), Comman
     let mut lines = plan_lines(&plan);
     let count = plan.batches.iter().flatten().count();
     let mut summary = match count {
-        0 if lines.is_empty() => format!("No recovery has taken an instance away from {member}."),
+        0 if lines.is_empty() => format!("No failover has taken an instance away from {member}."),
         0 => format!("Nothing is moved to {member}."),
         _ => format!("{} would return to {member}, in this order.", instances(count)),
     };
@@ -244,7 +244,9 @@ fn describe(outcome: &ReturnOutcome) -> (&'static str, String) {
         ReturnOutcome::Failed(why) => ("failed", format!("FAILED: {why}")),
         ReturnOutcome::NeedsPerson(why) => (
             "needs_person",
-            format!("NEEDS YOU: {why}. Look with `incus list` (LXD: `lxc`), and start it if it should run"),
+            format!(
+                "ACTION REQUIRED: {why}. Look with `incus list` (LXD: `lxc`), and start it if it should run"
+            ),
         ),
         ReturnOutcome::Skipped => ("skipped", "not moved: the command was interrupted".to_owned()),
     }

@@ -112,7 +112,7 @@ fn print_lock(format: Format, lock: Option<ShutdownLock>, host: &str) -> Result<
             format!("Nothing was locked: no database or API of this host knows {host} as a member.");
         return api_client::print_result(format, &sentence, &json!({"member": null, "node_uuid": null}));
     };
-    let sentence = format!("{} is not switched off until it is back or has had time to boot.", lock.member);
+    let sentence = format!("{} is not powered off until it is back or has had time to boot.", lock.member);
     api_client::print_result(format, &sentence, &lock)
 }
 

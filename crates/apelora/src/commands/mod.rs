@@ -10,7 +10,7 @@ mod bmc_certificate;
 mod bmc_check;
 mod bmc_map;
 mod cluster_settings;
-mod completion;
+pub(crate) mod completion;
 mod config;
 mod db;
 #[cfg(feature = "demo")]

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use clap_complete::Shell;
 
+use super::completion;
 use crate::cli::public_command;
 use crate::command_error::CommandError;
 use crate::config::sample;
@@ -18,8 +19,10 @@ pub(super) fn write(folder: &Path) -> Result<(), CommandError> {
     fs::create_dir_all(&completions)?;
     fs::write(folder.join("apelora.toml"), sample())?;
     clap_mangen::generate_to(public_command(), &man)?;
-    for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
-        clap_complete::generate_to(shell, &mut public_command(), "apelora", &completions)?;
+    for (shell, file) in
+        [(Shell::Bash, "apelora.bash"), (Shell::Zsh, "_apelora"), (Shell::Fish, "apelora.fish")]
+    {
+        fs::write(completions.join(file), completion::script(shell)?)?;
     }
     Ok(())
 }

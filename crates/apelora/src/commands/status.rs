@@ -3,14 +3,16 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use apelora_client::Client;
 use apelora_client::api::{
-    Finding, HoldSummary, Instances, Level, NetworkLease, OpenEnum, ServerStatus, Status,
+    Activity, Advice, Finding, HoldSummary, Instances, Level, OpenEnum, ServerStatus, Severity, Status,
+    SummaryItem,
 };
+use apelora_client::{Client, ClientError};
 use apelora_status::condition::MemberState;
 
 use super::api_client;
 use crate::cli::{ClientArgs, InstanceCommand, StatusArgs};
+use crate::colour;
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
 use crate::output::{Format, print, print_error, print_raw, terminal_width};
@@ -45,8 +47,9 @@ fn no_verdict(failure: &CommandError) -> Status {
     Status {
         level: OpenEnum::Known(Level::Unknown),
         needs_person: true,
-        headline: format!("There is no verdict: {failure}"),
-        brief: "There is no verdict.".to_owned().into(),
+        headline: format!("The status is unavailable: {failure}"),
+        brief: "The status is unavailable.".to_owned().into(),
+        summary: None,
         protected: 0,
         servers: Vec::new(),
         findings: Vec::new(),
@@ -62,12 +65,17 @@ fn show(args: StatusArgs, environment: EnvVars) -> Result<Level, CommandError> {
     if args.watch {
         return single_thread_runtime()?.block_on(watch(&client, format));
     }
-    let status = api_client::block_on(client.status())?;
-    match print(format, &render(&status, terminal_width()), &status) {
+    let (status, pages) = api_client::block_on(read(&client))?;
+    match print(format, &render(&status, &pages, terminal_width()), &status) {
         // A script that reads only the headline still gets the verdict's exit code.
         Ok(()) | Err(CommandError::OutputClosed) => Ok(status.level()),
         Err(failure) => Err(failure),
     }
+}
+
+/// Reads the status, and the address of the web pages that have its runbooks.
+pub(super) async fn read(client: &Client) -> Result<(Status, String), ClientError> {
+    Ok((client.status().await?, client.pages_url().await?))
 }
 
 /// Prints the verdict whenever it changes, and goes on after errors. Returns only if the output fails.
@@ -75,15 +83,16 @@ async fn watch(client: &Client, format: Format) -> Result<Level, CommandError> {
     let clears = format == Format::Text && std::io::stdout().is_terminal();
     let mut shown = None;
     loop {
-        let answer = client.status().await.map_err(CommandError::from);
-        let text =
-            answer.as_ref().map_or_else(ToString::to_string, |status| render(status, terminal_width()));
+        let answer = read(client).await.map_err(CommandError::from);
+        let text = answer
+            .as_ref()
+            .map_or_else(ToString::to_string, |(status, pages)| render(status, pages, terminal_width()));
         if shown.as_ref() != Some(&text) {
             if format == Format::Text && (clears || shown.is_some()) {
                 print_raw(if clears { CLEAR_SCREEN } else { "\n" })?;
             }
             match &answer {
-                Ok(status) => print(format, &text, status)?,
+                Ok((status, _)) => print(format, &text, status)?,
                 Err(failure) => print_error(failure),
             }
             shown = Some(text);
@@ -98,14 +107,38 @@ pub(super) fn opening(status: &Status, max_width: Option<usize>) -> String {
     paragraphs.iter().map(|text| hanging_indent("", text, max_width)).collect::<Vec<_>>().join("\n\n")
 }
 
-pub(super) fn render(status: &Status, max_width: Option<usize>) -> String {
+/// Formats the status. `pages` is the address of the web pages.
+pub(super) fn render(status: &Status, pages: &str, max_width: Option<usize>) -> String {
     let mut parts = vec![opening(status, max_width)];
+    parts.extend(render_actions(status.findings.iter(), pages, max_width));
+    parts.extend(status.summary.as_ref().map(|it| summary_lines(&it.items(status.product), max_width)));
     if !status.servers.is_empty() {
-        parts.push(server_table(&status.servers, max_width));
+        // The findings have the causes.
+        parts.push(server_table(&status.servers, false, max_width));
     }
     parts.extend(status.holds.as_ref().and_then(|holds| hold_table(holds, max_width)));
-    parts.extend(render_findings(status.findings.iter(), max_width));
+    parts.extend(render_other_findings(status.findings.iter(), max_width));
     parts.join("\n\n")
+}
+
+/// Formats the cluster summary on as few lines as fit. No item is split.
+fn summary_lines(items: &[SummaryItem], max_width: Option<usize>) -> String {
+    const SEPARATOR: &str = "   ";
+    let (mut text, mut column) = (String::new(), 0);
+    for SummaryItem { label, value, severity } in items {
+        let value = printable(value);
+        let width = format!("{label}: {value}").chars().count();
+        if column > 0 && max_width.is_some_and(|max| column + SEPARATOR.len() + width > max) {
+            text.push('\n');
+            column = 0;
+        } else if column > 0 {
+            text.push_str(SEPARATOR);
+            column += SEPARATOR.len();
+        }
+        text.push_str(&format!("{label}: {}", colour::mark(&value, *severity)));
+        column += width;
+    }
+    colour::resolve(&text)
 }
 
 /// Formats one row for each type that holds a node.
@@ -124,13 +157,12 @@ pub(super) fn health_text(state: MemberState, health: Option<impl ToString>) -> 
     Some(if state == MemberState::Unknown { format!("was {health}") } else { health })
 }
 
-/// Formats one row for each server.
-pub(super) fn server_table(servers: &[ServerStatus], max_width: Option<usize>) -> String {
+/// Formats one row for each server. With `shows_causes`, it says why a server is not protected.
+pub(super) fn server_table(servers: &[ServerStatus], shows_causes: bool, max_width: Option<usize>) -> String {
     let table = Table::new(servers)
         .column("Server", Fit::Full, |server| &server.name)
-        .column("State", Fit::Full, |server| {
-            state_text(server.state, server.cut_off, server.network_lease.as_ref())
-        })
+        .column("State", Fit::Full, |server| server.shown_state().label())
+        .coloured(|server| server.shown_state().severity())
         .column("Instances", Fit::Full, |server| server.instances);
     let table = match servers.iter().any(|server| server.health.is_some()) {
         true => {
@@ -138,7 +170,9 @@ pub(super) fn server_table(servers: &[ServerStatus], max_width: Option<usize>) -
         }
         false => table,
     };
-    let table = table.column("Protected", Fit::Wrap, protection_text);
+    let table = table.column("Protected", Fit::Wrap, |server| {
+        if server.protected || shows_causes { protection_text(server) } else { "no".to_owned() }
+    });
     table.if_any("By", Fit::Wrap, ServerStatus::protection).render(max_width)
 }
 
@@ -151,45 +185,39 @@ pub(super) fn protection_text(server: &ServerStatus) -> String {
     }
 }
 
-pub(super) fn state_text(state: MemberState, is_cut_off: bool, lease: Option<&NetworkLease>) -> &'static str {
-    match state {
-        MemberState::ProvenOff | MemberState::RestartingElsewhere if is_cut_off => "cut off",
-        MemberState::Healthy | MemberState::Unprotected => "running",
-        MemberState::NotProvenOff | MemberState::Silent => "silent",
-        MemberState::ProvenOff | MemberState::RestartingElsewhere => "off",
-        MemberState::BeingSwitchedOff if lease.is_some_and(NetworkLease::is_barred) => "being cut off",
-        MemberState::BeingSwitchedOff => "being switched off",
-        MemberState::Booting => "booting",
-        MemberState::Locked => "locked",
-        MemberState::Evacuated => "evacuated",
-        MemberState::NotAMember => "not a member",
-        MemberState::Unknown => "not known",
-    }
+/// Formats one paragraph for each finding that requires action: what to do, one command, and the runbook's link.
+pub(super) fn render_actions<'a>(
+    findings: impl Iterator<Item = &'a Finding>,
+    pages: &str,
+    max_width: Option<usize>,
+) -> Vec<String> {
+    let paragraph = |finding: &Finding| {
+        let link = finding.runbook().map(|path| format!("\nRunbook: {}docs/{path}", printable(pages)));
+        instructions("", finding, max_width) + &link.unwrap_or_default()
+    };
+    findings.filter(|finding| finding.needs_person).map(paragraph).collect()
 }
 
-/// Formats the findings as up to three sections: what needs a person, what goes on without one, and notes.
-pub(super) fn render_findings<'a>(
+/// Formats the findings that require no action, as up to two sections.
+pub(super) fn render_other_findings<'a>(
     findings: impl Iterator<Item = &'a Finding>,
     max_width: Option<usize>,
 ) -> Vec<String> {
-    const HEADINGS: [&str; 3] = ["What to do:", "Meanwhile:", "Notes:"];
-    let heading_of = |finding: &Finding| match finding.needs_person {
-        true => HEADINGS[0],
-        false if finding.level == Level::Protected => HEADINGS[2],
-        false => HEADINGS[1],
-    };
-    let item = |finding: &Finding| {
-        // A command is not wrapped, so that it can be copied.
-        let command = finding.command.as_ref().map(|command| format!("\n    {}", printable(command)));
-        format!("{}{}", hanging_indent("* ", &finding.sentence, max_width), command.unwrap_or_default())
-    };
-    let findings: Vec<_> = findings.collect();
-    let section = |heading| {
-        let items: Vec<_> =
-            findings.iter().copied().filter(|finding| heading_of(finding) == heading).map(item).collect();
+    let (notes, problems): (Vec<_>, Vec<_>) = findings
+        .filter(|finding| !finding.needs_person)
+        .partition(|finding| finding.level == Level::Protected);
+    let section = |(heading, findings): (&str, Vec<&Finding>)| {
+        let items: Vec<_> = findings.iter().map(|finding| instructions("* ", finding, max_width)).collect();
         (!items.is_empty()).then(|| format!("{heading}\n{}", items.join("\n")))
     };
-    HEADINGS.into_iter().filter_map(section).collect()
+    [("Meanwhile:", problems), ("Notes:", notes)].into_iter().filter_map(section).collect()
+}
+
+/// Formats the text of a finding after `bullet`. Its command is not wrapped, so that it can be copied.
+fn instructions(bullet: &str, finding: &Finding, max_width: Option<usize>) -> String {
+    let Advice { text, command, .. } = finding.instructions();
+    let command = command.map(|command| format!("\n    {}", printable(&command)));
+    hanging_indent(bullet, &text, max_width) + &command.unwrap_or_default()
 }
 
 /// Runs `apelora instance`.
@@ -217,6 +245,12 @@ fn instance_table(list: &Instances, max_width: Option<usize>) -> String {
         .column("Project", Fit::Truncate, |instance| &instance.project)
         .column("Instance", Fit::Full, |instance| &instance.name)
         .column("State", Fit::Full, |instance| &instance.activity)
+        .coloured(|instance| match instance.activity.known() {
+            Some(Activity::Running) => Severity::Good,
+            Some(Activity::Stopped) => Severity::Neutral,
+            Some(Activity::Down | Activity::Error) => Severity::Critical,
+            Some(Activity::Unknown) | None => Severity::Warning,
+        })
         .column("On", Fit::Full, |instance| &instance.member)
         .column("If that server fails", Fit::Wrap, |instance| &instance.sentence);
     format!("{warning}{}", table.render(max_width))
@@ -242,7 +276,7 @@ mod tests {
     fn a_terminal_gets_the_title_first_and_a_script_the_whole_headline() {
         let mut status = no_verdict(&CommandError::Failed("A. B. C.".to_owned()));
         status.brief.details = Some("B. C.".to_owned());
-        assert_eq!(opening(&status, Some(80)), "There is no verdict.\n\nB. C.");
+        assert_eq!(opening(&status, Some(80)), "The status is unavailable.\n\nB. C.");
         assert_eq!(opening(&status, None), status.headline);
     }
 

@@ -43,22 +43,22 @@ struct Disabled {
 
 pub(super) fn enable(args: SwitchArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(args.common, environment)?;
-    let outcome = api_client::block_on(async {
+    let (pages, outcome) = api_client::block_on(async {
         let switch = client.set_enabled(true, args.reason.as_deref()).await?;
-        Ok(await_leader(&client, switch).await)
+        Ok((client.pages_url().await?, await_leader(&client, switch).await))
     })?;
     let enabled = outcome.map_err(|error| {
-        CommandError::Failed(format!("protection is enabled, but the verdict cannot be read: {error}"))
+        CommandError::Failed(format!("HA is enabled, but the status cannot be read: {error}"))
     })?;
     let first = match (enabled.leader_follows, enabled.switch.changed) {
-        (true, true) => "Protection is enabled.",
-        (true, false) => "Protection was enabled already.",
-        (false, _) => "Protection is enabled, but no leading worker follows yet, so nothing is switched off.",
+        (true, true) => "HA is enabled.",
+        (true, false) => "HA was enabled already.",
+        (false, _) => "HA is enabled, but no leading worker follows yet, so nothing is powered off.",
     };
     let text = format!(
         "{}\n\n{}",
         render(first, &enabled.switch),
-        status::render(&enabled.status, terminal_width())
+        status::render(&enabled.status, &pages, terminal_width())
     );
     print(format, &text, &enabled)?;
     if enabled.leader_follows { Ok(()) } else { Err(CommandError::AlreadyReported) }
@@ -69,26 +69,28 @@ pub(super) fn disable(args: SwitchArgs, environment: EnvVars) -> Result<(), Comm
     let (switch, released, status) = api_client::block_on(async {
         let switch = client.set_enabled(false, args.reason.as_deref()).await?;
         let released = release::confirmed(&client, None, switch.has_network_lease).await;
-        Ok((switch, released, client.status().await))
+        Ok((switch, released, status::read(&client).await))
     })?;
     let is_followed = switch.not_following.is_empty();
     let first = format!(
-        "Protection {}{}",
+        "HA {}{}",
         if switch.changed { "is disabled" } else { "was disabled already" },
         match is_followed {
             _ if released.is_err() => ", but members may still be armed.",
-            true => ". Until `apelora enable`, no power-off and no restart begins, and a failure needs you.",
+            true =>
+                ". Until `apelora enable`, no power-off and no restart begins, and a failure requires manual action.",
             false => ", but not every worker follows.",
         }
     );
     let verdict = match &status {
-        Ok(status) => status::render(status, terminal_width()),
-        Err(error) => hanging_indent("", &format!("The verdict cannot be read: {error}"), terminal_width()),
+        Ok((status, pages)) => status::render(status, pages, terminal_width()),
+        Err(error) => hanging_indent("", &format!("The status cannot be read: {error}"), terminal_width()),
     };
     let warning =
         released.iter().flatten().map(|line| format!("\n{}", hanging_indent("", line, terminal_width())));
     let text = format!("{}{}\n\n{verdict}", render(&first, &switch), warning.collect::<String>());
-    print(format, &text, &Disabled { switch, is_released: released == Ok(None), status: status.ok() })?;
+    let status = status.ok().map(|(status, _)| status);
+    print(format, &text, &Disabled { switch, is_released: released == Ok(None), status })?;
     released.map_err(CommandError::escaped)?;
     if is_followed { Ok(()) } else { Err(CommandError::AlreadyReported) }
 }
@@ -150,6 +152,7 @@ mod tests {
             members: Vec::new(),
             sentence: String::new(),
             command: None,
+            advice: None,
         };
         for (codes, waits) in [
             ("arming", true),

@@ -213,8 +213,8 @@ impl UserFile {
         };
         if !self.read()?.iter().any(may_confirm) {
             print_message(
-                "No person is an administrator, so nobody can confirm that a server is off. \
-                 `apelora user role NAME administrator` makes one.",
+                "No user account is an administrator, so nobody can confirm that a server is off. `apelora user role \
+                 NAME administrator` makes one.",
             );
         }
         Ok(spread)

@@ -85,7 +85,7 @@ async fn connect(settings: &WorkerOptions) -> Result<Store, CommandError> {
 async fn log_warnings(settings: &WorkerOptions, provenance: &Provenance) {
     let BmcSettings { bmc_map, bmc_allow_lab, lab_san_vms } = &settings.bmcs;
     if bmc_map.is_none() {
-        tracing::warn!("no BMC map (APELORA_BMC_MAP): nothing is ever switched off");
+        tracing::warn!("no BMC map (APELORA_BMC_MAP): nothing is ever powered off");
     }
     if *bmc_allow_lab {
         tracing::warn!(

@@ -101,7 +101,7 @@ fn a_backup_onto_a_full_disk_leaves_the_earlier_ones_and_nothing_else() {
     let full = with_small_files(&apelora(dir.path(), &[], &["db", "backup", target]), 128).output().unwrap();
     let error = String::from_utf8(full.stderr).unwrap();
     assert!(full.status.code() == Some(1) && error.contains("No backup was made"), "{error}");
-    for (path, cause) in [(good.as_str(), "a backup replaces nothing"), ("missing", "no such folder")] {
+    for (path, cause) in [(good.as_str(), "a backup replaces nothing"), ("missing", "no such directory")] {
         let refused = run(dir.path(), &[], &["db", "backup", path]);
         assert!(refused.code == 1 && refused.err.contains(cause), "{refused:?}");
     }

@@ -141,7 +141,7 @@ fn a_role_that_cannot_be_read_is_no_plain_ok_and_no_failure() {
     bmc.set_resource("/redfish/v1/AccountService/Accounts", 403, Value::Null);
     let text = bmcs.check(&["s1"]);
     assert_eq!(text.code, 0, "{text:?}");
-    for words in [" ok (unverified) ", "s1, advice: right to switch off not verified: ", "HTTP 403"] {
+    for words in [" ok (unverified) ", "s1, advice: right to power off not verified: ", "HTTP 403"] {
         assert!(text.out.contains(words), "{words} in {}", text.out);
     }
     assert_eq!(bmcs.check(&["s1", "--format", "json"]).json()[0]["unverified"][0], "role");
@@ -247,7 +247,7 @@ fn a_name_that_is_no_member_fails_and_missing_members_are_listed() {
     bmcs.edit(|members| *members = serde_json::json!({}));
     let empty = bmcs.check(&[]);
     assert_eq!((empty.code, empty.out.as_str()), (1, ""), "{empty:?}");
-    assert!(empty.err.contains("there is no BMC to switch off s1, s2, s3, s4."), "{empty:?}");
+    assert!(empty.err.contains("there is no BMC to power off s1, s2, s3, s4."), "{empty:?}");
     assert_eq!(bmcs.check_with("https://127.0.0.1:1", &[]).code, 1);
 }
 

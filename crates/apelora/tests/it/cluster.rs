@@ -85,7 +85,7 @@ fn a_dry_run_says_so_and_sends_nothing() {
     let at = address(&worker.err("http://"));
     worker.err("The cluster answers and lists 4 members.");
     cluster.site.cluster().crash("s3").unwrap();
-    worker.err("the decision to switch s3 off is stored");
+    worker.err("the decision to power off s3 is stored");
     let ended = worker.err("The power-off of s3 ended: ");
     assert!(ended.contains(apelora_fencing::ReasonCode::DryRun.remedy()), "{ended}");
 
@@ -93,7 +93,7 @@ fn a_dry_run_says_so_and_sends_nothing() {
     assert_eq!((&row["outcome"], &row["reason_code"]), (&"refused".into(), &"dry_run".into()), "{row}");
     for arguments in [&["fence", "explain", "s3"][..], &["member", "list"], &["member", "show", "s3"]] {
         let said = cluster.server.ok(arguments).out;
-        assert!(said.contains("It runs with --dry-run and switches nothing off."), "{arguments:?}: {said}");
+        assert!(said.contains("It runs with --dry-run and powers nothing off."), "{arguments:?}: {said}");
     }
     let figures = request(&at, "GET", "/metrics", "").1;
     // Every further decision increments the counter, so only check that it is not zero.
@@ -116,15 +116,18 @@ fn entries_of_the_map_that_were_exchanged_are_named_by_day() {
     let worker = cluster.worker(&[]);
     for member in ["s1", "s2"] {
         let uuid = cluster.site.bmc(member).unwrap().uuid().to_owned();
-        let told = worker.err(&format!("{member}: running, but its BMC belongs to another server"));
+        let told = worker.err(&format!("{member}: online, but its BMC belongs to another server"));
         assert!(told.contains(&format!("its own hardware UUID is {uuid}")), "{told}");
     }
-    until(|| cluster.server.ok(&["member", "list"]).out.starts_with("2 of 4 servers are protected.\n"));
+    until(|| {
+        cluster
+            .server
+            .ok(&["member", "list"])
+            .out
+            .starts_with("2 of 4 servers are protected. Action required, but not urgent.\n")
+    });
     let list = cluster.server.ok(&["member", "list"]).out;
-    assert!(
-        list.contains("Somebody is needed:\n  s1: running, but its BMC belongs to another server"),
-        "{list}"
-    );
+    assert!(list.contains("Action required:\n  s1: online, but its BMC belongs to another server"), "{list}");
     let figures = request(cluster.server.url.trim_start_matches("http://"), "GET", "/metrics", "").1;
     assert!(figures.contains("apelora_cluster_members_other_hardware 2\n"), "{figures}");
     cluster.stop(worker);
@@ -140,7 +143,7 @@ fn a_persons_word_is_taken_without_a_worker_and_honoured_by_the_next_one() {
     // healthy.
     until(|| s3().out.contains("web3"));
     cluster.site.cluster().crash("s3").unwrap();
-    first.err("s3: silent for");
+    first.err("s3: offline for");
     until(|| s3().json()["member"]["online"] == false);
     cluster.stop(first);
 
@@ -153,7 +156,7 @@ fn a_persons_word_is_taken_without_a_worker_and_honoured_by_the_next_one() {
     let second = cluster.worker(&[]);
     second.err("This worker leads (epoch 2)");
     second.err("Instance web3 (project default) runs again on s");
-    second.err("The recovery of s3 is complete");
+    second.err("The failover of s3 is complete");
     assert_eq!(cluster.audit("cluster.member.power_off"), Vec::<Value>::new());
     assert_eq!(cluster.audit("cluster.member.recovered").len(), 1);
     assert_eq!(cluster.power_off_requests(), 0);

@@ -126,16 +126,6 @@ fn help_says_where_to_begin_and_has_examples() {
 }
 
 #[test]
-fn completions_are_printed_for_each_shell() {
-    let dir = folder();
-    for shell in ["bash", "zsh", "fish"] {
-        let script = run(dir.path(), &[], &["completion", shell]);
-        assert_eq!((script.code, script.err.as_str()), (0, ""), "{shell}");
-        assert!(script.out.contains("confirm-off") && !script.out.contains("package-files"), "{shell}");
-    }
-}
-
-#[test]
 fn wrong_usage_is_exit_code_2_on_the_standard_error() {
     let dir = folder();
     for arguments in [
@@ -212,7 +202,7 @@ fn a_package_gets_its_files_from_the_command() {
     assert!(read("man/apelora.1").contains("apelora\\-worker"));
     for file in ["completions/apelora.bash", "completions/_apelora", "completions/apelora.fish"] {
         let text = read(file);
-        assert!(text.contains("confirm-off") && !text.contains("package-files"), "{file}");
+        assert!(text.contains("_APELORA_COMPLETE"), "{file}");
     }
     let pages = std::fs::read_dir(dir.path().join("made/here/man")).unwrap();
     assert!(pages.map(|page| page.unwrap().file_name()).all(|page| page != "apelora-package-files.1"));

@@ -420,7 +420,7 @@ fn a_window_is_moved_by_its_author_and_the_answer_has_local_time() {
         "add n1 n2 --type scheduled_window --ref CHG-1 --from 2036-07-05T22:00Z --until 4h",
         0,
     );
-    assert_says(&planned.err, &["In local time: from ", "switches the server on again", "power_lock"]);
+    assert_says(&planned.err, &["In local time: from ", "powers the server on again", "power_lock"]);
     let next_week = "move --ref CHG-1 --from 2036-07-12T22:00Z";
     assert_says(&site.run("ben", next_week, 1).out, &["2 refused", "Only its author"]);
     for mode in [" --dry-run", ""] {

@@ -18,7 +18,7 @@ fn a_host_that_was_never_switched_on_is_left_alone() {
     let root = tempfile::tempdir().unwrap();
     assert_eq!(run(root.path(), "wait"), (Some(0), String::new()));
     assert_eq!(run(root.path(), "released"), (Some(0), String::new()));
-    assert!(run(root.path(), "show").1.contains("never switched on"));
+    assert!(run(root.path(), "show").1.contains("never enabled"));
     assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
 }
 

@@ -11,6 +11,7 @@ mod bmc;
 mod certificate_renewal;
 mod cluster;
 mod command;
+mod completion;
 mod db;
 #[cfg(feature = "demo")]
 mod demo;
@@ -45,5 +46,6 @@ mod settings;
 mod status;
 mod switch;
 mod terminal;
+mod terminology;
 mod work;
 mod worker;

@@ -226,16 +226,17 @@ fn members_are_listed_shown_and_explained() {
     let (title, list) = list.split_once('\n').unwrap();
     assert_eq!(
         title,
-        "s3 is silent and was not switched off. s2 failed and is being switched off. You are needed."
+        "s3 is offline and not fenced: the BMC map does not name it. s2 is being fenced (BMC power-off). Action required."
     );
     assert!(list.starts_with("Worker w1 leads (epoch 1); its last pass was "), "{list}");
-    assert!(line(list, "s2 ").ends_with("being switched off  1          no: it is silent"), "{list}");
-    let conditions = &list[list.find("\nSomebody").unwrap()..];
+    assert!(line(list, "s2 ").contains("  being fenced  "), "{list}");
+    assert!(line(list, "s2 ").ends_with("  1          no: it is offline"), "{list}");
+    let conditions = &list[list.find("\nAction required:").unwrap()..];
     assert_eq!(
         conditions,
-        "\nSomebody is needed:\n  s3: NOT PROVEN OFF, silent for 65 s: the BMC map does not name it. Look at the server; if \
-         it is off: `apelora member confirm-off s3`.\n\nOther states:\n  s2: silent for 65 s; it is being switched off \
-         now.\n"
+        "\nAction required:\n  s3: offline and not fenced for 65 s: the BMC map does not name it. Check the server; if \
+         it is off: `apelora member confirm-off s3`.\n\nOther states:\n  s2: offline for 65 s; it is being fenced \
+         (BMC power-off) now.\n"
     );
     let settings = server.ok(&["settings", "show"]).out;
     assert!(settings.contains(r"s9: the cluster lists no such member\u{1b}[2J"), "{settings}");
@@ -244,25 +245,25 @@ fn members_are_listed_shown_and_explained() {
 
     let shown = server.ok(&["member", "show", "s2"]).out;
     assert!(
-        shown.starts_with("s2: silent for 65 s; it is being switched off now.\nWorker w1 leads"),
+        shown.starts_with("s2: offline for 65 s; it is being fenced (BMC power-off) now.\nWorker w1 leads"),
         "{shown}"
     );
     for part in [
         "\nincarnation  1\n",
         "\nBMC          redfish at https://s2.bmc (no UUID; APELORA_BMC_SECRET_S2)\n",
-        "\nprotected  no: it is silent\n",
+        "\nprotected  no: it is offline\n",
         "\nInstances\n",
-        "But s2 must first be proven off.",
+        "But s2 must be fenced first.",
         "no route",
     ] {
         assert!(shown.contains(part), "{part:?} in {shown}");
     }
     assert!(shown.find("\nInstances\n") < shown.find("\nDetails\n") && !shown.contains("Guards"), "{shown}");
-    let guards = server.ok(&["fence", "explain", "s2"]).out;
+    let guards = server.ok(&["fence", "explain", "s2", "--all"]).out;
     assert_eq!(guards.lines().filter(|line| line.starts_with("yes  ")).count(), 24, "{guards}");
 
     let explained = server.ok(&["fence", "explain", "s3"]).out;
-    assert!(explained.starts_with("s3: NOT PROVEN OFF, silent for 65 s: "), "{explained}");
+    assert!(explained.starts_with("s3: offline and not fenced for 65 s: "), "{explained}");
     let remedy = apelora_fencing::ReasonCode::NotMapped.remedy();
     assert!(explained.contains("\naction   refuse\n") && explained.contains(remedy), "{explained}");
     let mapping = line(&explained, "NO   mapping ");
@@ -301,14 +302,14 @@ fn an_old_report_is_shown_as_what_it_is() {
     let fixture = LeaderFixture::begin();
     fixture.report(Duration::from_secs(240));
     let list = fixture.server.ok(&["member", "list"]).out;
-    let first = "Nobody watches the servers, so none is protected. You are needed.\n";
+    let first = "No worker is monitoring the servers, so none is protected. Action required.\n";
     let leader = "A worker leads (epoch 1), and its last pass was 4 min ago";
     assert!(list.strip_prefix(first).unwrap().starts_with(leader), "{list}");
     let s2 = line(&list, "  s2: ");
-    let old = "  s2: not known: nobody has looked for 4 min; before that: silent for 65 s; ";
+    let old = "  s2: unknown: no worker has checked it for 4 min; before that: offline for 65 s; ";
     assert!(s2.starts_with(old), "{s2}");
     let alike = line(&list, "  s1, s4, s5: ");
-    assert!(alike.ends_with("not known: nobody has looked for 4 min; before that: healthy."), "{alike}");
+    assert!(alike.ends_with("unknown: no worker has checked it for 4 min; before that: healthy."), "{alike}");
     let json = fixture.server.ok(&["member", "list", "--format", "json"]).json();
     assert_eq!((&json["leader"]["current"], &json["members"][1]["status"]), (&json!(false), &Value::Null));
 }
@@ -362,9 +363,7 @@ fn work_start_and_disable_succeed_only_once_the_release_is_confirmed() {
         let words = ["the release of s4 from", "DO NOT PULL CABLES YET", "Your wish is stored"];
         assert!(refused.code == 1 && words.iter().all(|it| refused.err.contains(it)), "{refused:?}");
     }
-    assert!(
-        s4.out.is_empty() && all.out.starts_with("Protection is disabled, but members may still be armed.")
-    );
+    assert!(s4.out.is_empty() && all.out.starts_with("HA is disabled, but members may still be armed."));
     assert_eq!(fixture.member("s4")["power_locks"][0]["reason"], "cables");
 }
 
@@ -410,8 +409,8 @@ fn a_persons_word_repeats_the_name() {
         "You are about to confirm that s2 is off",
         "incarnation       1",
         "bmc_unreachable",
-        "s2: silent for 65 s; it is being switched off now.",
-        "APELORA WILL SWITCH IT OFF: no confirmation is needed.",
+        "s2: offline for 65 s; it is being fenced (BMC power-off) now.",
+        "APELORA WILL FENCE IT: no confirmation is needed.",
         "Consequences: one of its instances starts on another member.",
         "run twice",
         "no node is bound to member s2",
@@ -420,7 +419,7 @@ fn a_persons_word_repeats_the_name() {
     }
     assert_eq!(fixture.member("s2")["proof"]["kind"], "person");
     let list = server.ok(&["member", "list"]).out;
-    assert!(line(&list, "  s2: ").starts_with("  s2: confirmed off by a person "), "{list}");
+    assert!(line(&list, "  s2: ").starts_with("  s2: fenced (confirmed manually) "), "{list}");
 }
 
 #[test]

@@ -26,9 +26,9 @@ fn instances_return_only_when_a_person_says_so() {
 
     let worker = cluster.worker(&[]);
     until(|| server.run(&["member", "show", "s3", "--format", "json"]).out.contains("web3"));
-    assert_eq!(move_back(&["--yes"]).out, "No recovery has taken an instance away from s3.\n");
+    assert_eq!(move_back(&["--yes"]).out, "No failover has taken an instance away from s3.\n");
     cluster.site.lose_power("s3").unwrap();
-    worker.err("The recovery of s3 is complete");
+    worker.err("The failover of s3 is complete");
     let offline = move_back(&["--yes"]);
     assert!(offline.code == 1 && offline.err.contains("s3 is Offline: wait until"), "{offline:?}");
     incus.restore_power("s3").unwrap();

@@ -137,14 +137,14 @@ impl Hosts {
 fn the_lease_is_switched_on_changed_and_switched_off() {
     let mut hosts = Hosts::start();
     let enable = format!("network-lease enable --port {}", hosts.port);
-    hosts.expect("s2", "network-lease disable", 0, &["off already"]);
+    hosts.expect("s2", "network-lease disable", 0, &["disabled already"]);
     hosts.expect(
         "s2",
         &enable,
         2,
         &["ALL valves close", "REBOOTS", "Incus waits", &hosts.port, "give --yes"],
     );
-    hosts.expect("s1", "network-lease show", 0, &["The network lease is off."]);
+    hosts.expect("s1", "network-lease show", 0, &["The network lease is disabled."]);
 
     // A run that is killed during the trial arms nobody, and another host goes on.
     hosts.machines[3].set_deaf(true);
@@ -173,11 +173,11 @@ fn the_lease_is_switched_on_changed_and_switched_off() {
     hosts.expect("s1", "network-lease disable --yes", 1, &["nothing was changed", "s2 does not answer"]);
     assert_eq!(hosts.roster("s1"), second);
     hosts.machines[1].set_deaf(false);
-    hosts.expect("s1", "network-lease disable --yes", 0, &["The network lease is off."]);
+    hosts.expect("s1", "network-lease disable --yes", 0, &["The network lease is disabled."]);
     assert!(NAMES.iter().all(|name| hosts.roster(name).phase == Phase::Off));
 
     let audit = hosts.cluster.server.ok(&["audit", "list", "--format", "json"]).out;
-    assert!(audit.contains("switches the network lease on for s1, s2, s3, s4"), "{audit}");
+    assert!(audit.contains("enables the network lease for s1, s2, s3, s4"), "{audit}");
     let shown = hosts.expect("s1", "config show --format json", 0, &["network-lease"]).out;
     let keys = [trial, second, hosts.roster("s1")].map(|roster| String::from(roster.key));
     let database = ["apelora.db", "apelora.db-wal"].map(|file| {
@@ -206,7 +206,7 @@ fn of_two_runs_at_once_the_overtaken_one_stops() {
     let enable = ["network-lease", "enable", "--yes", "--port", &hosts.port];
     let first = Running::start(&mut hosts.command("s2", &enable));
     first.err("Waiting until every member has tried its valve");
-    hosts.expect("s3", "network-lease disable --yes", 0, &["The network lease is off."]);
+    hosts.expect("s3", "network-lease disable --yes", 0, &["The network lease is disabled."]);
     first.err("another command changes the network lease");
     assert_eq!(hosts.roster("s2").phase, Phase::Off);
 

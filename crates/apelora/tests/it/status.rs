@@ -26,7 +26,7 @@ pub(crate) fn await_status(cluster: &Cluster, code: i32, texts: &[&str]) -> Stri
 fn only_the_servers_in_the_bmc_map_are_protected() {
     let cluster = Cluster::start();
     let worker = cluster.worker(&[]);
-    await_status(&cluster, 0, &["4 of 4 servers are protected. Nothing is needed from you.\n"]);
+    await_status(&cluster, 0, &["4 of 4 servers are protected. No action required.\n"]);
     let instances = cluster.server.ok(&["instance", "list", "--format", "json"]).json();
     let web3 = &instances["instances"][0];
     assert_eq!(
@@ -48,18 +48,18 @@ fn only_the_servers_in_the_bmc_map_are_protected() {
         &cluster,
         1,
         &[
-            "1 of 4 servers is protected. 0 of 1 running instance would restart after a failure.\n",
+            "1 of 4 servers is protected. 0 of 1 running instance would restart after a failure. Action required, but not urgent.\n",
             "s2, s3 and s4 are not protected",
         ],
     );
     assert!(
-        status.contains("no: the BMC map does not name it") && status.contains("apelora bmc add"),
+        status.contains("For each, the BMC map does not name it") && status.contains("apelora bmc add"),
         "{status}"
     );
     let list = cluster.server.ok(&["member", "list"]).out;
     assert!(
         list.starts_with(
-            "1 of 4 servers is protected. 0 of 1 running instance would restart after a failure.\n"
+            "1 of 4 servers is protected. 0 of 1 running instance would restart after a failure. Action required, but not urgent.\n"
         ),
         "{list}"
     );
@@ -74,14 +74,16 @@ fn only_the_servers_in_the_bmc_map_are_protected() {
     await_status(
         &cluster,
         1,
-        &["0 of 4 servers are protected. 0 of 1 running instance would restart after a failure.\n"],
+        &[
+            "0 of 4 servers are protected. 0 of 1 running instance would restart after a failure. Action required, but not urgent.\n",
+        ],
     );
     write(&[("s1", "s1"), ("s2", "s2"), ("S3", "s3"), ("s4", "s4")]);
     await_status(
         &cluster,
         1,
         &[
-            "3 of 4 servers are protected. 0 of 1 running instance would restart after a failure.\n",
+            "3 of 4 servers are protected. 0 of 1 running instance would restart after a failure. Action required, but not urgent.\n",
             "The cluster spells it s3.",
         ],
     );
@@ -89,7 +91,9 @@ fn only_the_servers_in_the_bmc_map_are_protected() {
     await_status(
         &cluster,
         1,
-        &["0 of 4 servers are protected. 0 of 1 running instance would restart after a failure.\n"],
+        &[
+            "0 of 4 servers are protected. 0 of 1 running instance would restart after a failure. Action required, but not urgent.\n",
+        ],
     );
 }
 
@@ -100,7 +104,10 @@ fn a_server_is_not_protected_by_a_worker_or_a_database_that_fails_with_it() {
     await_status(
         &cluster,
         1,
-        &["3 of 4 servers are protected.\n", "s1 is not protected: no other worker could lead."],
+        &[
+            "3 of 4 servers are protected. Action required, but not urgent.\n",
+            "s1 is not protected: no other worker could lead.",
+        ],
     );
     // This worker says that the SQLite file is on s2, and the first one that it is on s1.
     let second = cluster.worker(&["--host", "s2"]);
@@ -117,7 +124,7 @@ fn a_dry_run_protects_nothing() {
         &cluster,
         1,
         &[
-            "0 of 4 servers are protected. 0 of 1 running instance would restart after a failure.\n",
+            "0 of 4 servers are protected. 0 of 1 running instance would restart after a failure. Action required, but not urgent.\n",
             "a worker runs with --dry-run",
         ],
     );
@@ -140,7 +147,7 @@ fn a_site_that_never_had_a_worker_has_a_verdict_on_its_holds() {
     }
     let holds = get("/ui/").1;
     assert!(
-        holds.contains("<title>Holds") && !holds.contains("needed") && !holds.contains("Instances"),
+        holds.contains("<title>Holds") && !holds.contains("Action required") && !holds.contains("Instances"),
         "{holds}"
     );
     assert!(get("/ui/settings").1.contains("has no cluster"));
@@ -156,7 +163,7 @@ fn after_the_last_worker_a_person_is_needed_and_without_a_server_it_cannot_tell(
     let worker = cluster.worker(&[]);
     await_status(&cluster, 0, &["4 of 4 servers are protected."]);
     cluster.stop(worker);
-    await_status(&cluster, 2, &["You are needed"]);
+    await_status(&cluster, 2, &["Action required"]);
     let status = cluster.server.run(&["status", "--format", "json"]);
     let verdict = status.json();
     assert_eq!(

@@ -16,14 +16,14 @@ fn a_running_worker_follows_enable_and_disable() {
         &cluster,
         1,
         &[
-            "0 of 4 servers are protected. 0 of 1 running instance would restart after a failure.\n",
+            "0 of 4 servers are protected. 0 of 1 running instance would restart after a failure. Action required, but not urgent.\n",
             "in a dry run",
             "apelora enable",
         ],
     );
 
     let enabled = cluster.server.ok(&["enable"]).out;
-    assert!(enabled.starts_with("Protection is enabled.\n\n") && !enabled.contains("dry run"), "{enabled}");
+    assert!(enabled.starts_with("HA is enabled.\n\n") && !enabled.contains("dry run"), "{enabled}");
     await_status(&cluster, 0, &["4 of 4 servers are protected."]);
     let settings = cluster.server.ok(&["settings", "show"]).out;
     assert!(
@@ -34,7 +34,7 @@ fn a_running_worker_follows_enable_and_disable() {
     assert_eq!((&again["changed"], &again["leader_follows"]), (&json!(false), &json!(true)));
 
     let disabled = cluster.server.ok(&["disable", "--reason", "new switches"]).out;
-    assert!(disabled.starts_with("Protection is disabled."), "{disabled}");
+    assert!(disabled.starts_with("HA is disabled."), "{disabled}");
     assert!(disabled.contains("0 of 4 servers are protected.") && disabled.contains("dry run"), "{disabled}");
     until(|| cluster.server.ok(&["member", "list"]).out.contains("until `apelora enable`"));
     let rows =
@@ -43,7 +43,7 @@ fn a_running_worker_follows_enable_and_disable() {
     cluster.stop(worker);
 
     let restored = cluster.server.run(&["db", "restored"]).out;
-    assert!(restored.contains("In the backup, protection is disabled"), "{restored}");
+    assert!(restored.contains("In the backup, HA is disabled"), "{restored}");
 }
 
 #[test]

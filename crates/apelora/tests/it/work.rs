@@ -118,7 +118,7 @@ fn a_lock_is_ended_by_whoever_began_it_or_with_a_note() {
 
     // Adding an ordinary hold warns that it does not prevent a power-off.
     let hold = site.ok("anna", &["node", "maintenance", "add", "s2", "--type", "operator_hold"]);
-    for part in ["does not keep s2 from being switched off", "power_lock", "apelora member work start s2"] {
+    for part in ["does not keep s2 from being powered off", "power_lock", "apelora member work start s2"] {
         assert!(hold.err.contains(part), "{part} in {hold:?}");
     }
     assert_eq!(
@@ -287,7 +287,10 @@ fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back()
     let on_s3 = |arguments: &[&str]| run(server.dir.path(), &environment, arguments);
     let evacuate = ["member", "work", "start", "s3", "--reason", "firmware", "--evacuate"];
     let output = on_s3(&evacuate);
-    assert!(output.code == 0 && output.out.ends_with("Running elsewhere: web3 on s1.\n"), "{output:?}");
+    assert!(
+        output.code == 0 && output.out.ends_with("Running on other servers: web3 on s1.\n"),
+        "{output:?}"
+    );
     let on = cluster.site.cluster().running_on("default", "web3");
     assert!(on.len() == 1 && on[0] != "s3", "{on:?}");
 
@@ -315,8 +318,8 @@ fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back()
     assert_eq!(cluster.site.cluster().running_on("default", "web3"), on);
     set_author("noauth");
 
-    let silent = worker.err("INFO apelora_worker::notice: s2: silent for");
-    assert!(silent.contains("Apelora does not switch it off: locked by noauth for \"new disk\""), "{silent}");
+    let silent = worker.err("INFO apelora_worker::notice: s2: offline for");
+    assert!(silent.contains("Apelora does not power it off: locked by noauth for \"new disk\""), "{silent}");
     let refusals =
         ["audit", "list", "--member", "s2", "--action", "cluster.member.power_off", "--format", "json"];
     until(|| server.ok(&refusals).json()[0]["reason_code"] == "held");
@@ -338,11 +341,11 @@ fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back()
     assert!(
         server
             .refused(&stop)
-            .contains("s2 is not Online: without its lock, Apelora may switch it off at once")
+            .contains("s2 is not Online: without its lock, Apelora may power it off at once")
     );
     let output = server.ok(&[&stop[..], &["--switch-off"]].concat()).out;
-    assert!(output.contains("so it may be switched off at any moment"), "{output}");
-    worker.err("s2 is proven off by its power");
+    assert!(output.contains("so it may be powered off at any moment"), "{output}");
+    worker.err("s2 is fenced by its BMC");
     let late = server.ok(&START).out;
     assert!(late.contains("does not stop the restart") && !late.contains("Safe"), "{late}");
     assert!(!cluster.site.cluster().has_power("s2").unwrap());
@@ -405,7 +408,7 @@ fn a_shutdown_lock_does_not_get_in_the_way_of_planned_work() {
     let stranger = run(site.0.dir.path(), &[], &["member", "shutdown-lock", "--host", "witness"]);
     assert_eq!((stranger.code, locks()), (0, json!([])), "{stranger:?}");
     let own = run(site.0.dir.path(), &[], &["member", "shutdown-lock", "--hardware-uuid", uuid]);
-    assert!(own.out.starts_with("s2 is not switched off until"), "{own:?}");
+    assert!(own.out.starts_with("s2 is not powered off until"), "{own:?}");
     let before = locks();
     assert_eq!(before[0]["shutdown"], true, "{before}");
     // Another host renews the same lock through the API.
@@ -414,7 +417,7 @@ fn a_shutdown_lock_does_not_get_in_the_way_of_planned_work() {
     std::fs::write(elsewhere.path().join("broken.db"), "This file is no database of any kind.").unwrap();
     let broken = format!("sqlite://{}", elsewhere.path().join("broken.db").display());
     let renewed = site.ok("ben", &[&shut_down[..], &["--database-url", &broken]].concat()).out;
-    assert!(renewed.starts_with("s2 is not switched off until"), "{renewed}");
+    assert!(renewed.starts_with("s2 is not powered off until"), "{renewed}");
     let audit = site.ok("ben", &["audit", "list", "--action", "cluster.member.shutdown_began"]).out;
     assert!(audit.contains("system:shutdown") && audit.contains("ben"), "{audit}");
 

@@ -44,7 +44,7 @@ pub(super) fn run(args: DbBackupArgs, environment: EnvVars) -> Result<(), Comman
     };
     let backup = written.map_err(saying("No backup was made, and earlier ones are unchanged"))?;
     if is_installed && let Err(error) = upkeep::note_backup(&job.installation) {
-        print_message(&format!("warning: the verdict will not know of this backup: {error}"));
+        print_message(&format!("warning: the status will not know of this backup: {error}"));
     }
     let (name, bytes) = (backup.to_string_lossy(), backup.metadata().map_err(at(&backup))?.len());
     let text = format!("Wrote and checked {} ({:.1} MB).", printable(&name), bytes as f64 / 1e6);
@@ -96,7 +96,7 @@ fn target(
     let folder = if is_file { folder_of(&path) } else { &path };
     if !folder.is_dir() {
         return Err(at(folder)(format!(
-            "there is no such folder; create or mount it, or name a file with {extension}"
+            "there is no such directory; create or mount it, or name a file with {extension}"
         )));
     }
     let turn = File::open(folder).map_err(at(folder))?;
@@ -108,7 +108,7 @@ fn target(
 
 fn require_new(path: &Path) -> Result<(), CommandError> {
     match path.symlink_metadata() {
-        Ok(_) => Err(at(path)("it exists, and a backup replaces nothing; give its folder, or a new name")),
+        Ok(_) => Err(at(path)("it exists, and a backup replaces nothing; give its directory, or a new name")),
         Err(_) => Ok(()),
     }
 }
@@ -148,7 +148,7 @@ fn check_room(size: u64, database: &Path, folder: &Path) -> Result<(), CommandEr
     }
     Err(at(folder)(format!(
         "the database's own disk has {:.1} MB free, too little for a backup of {:.1} MB and a reserve; delete old \
-         backups, or give a folder on another disk",
+         backups, or give a directory on another disk",
         free as f64 / 1e6,
         size as f64 / 1e6
     )))

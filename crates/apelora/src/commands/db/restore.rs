@@ -42,11 +42,12 @@ impl Recorded {
         let minutes = Limits::PRODUCTION.loop_guard.as_secs() / 60;
         let text = format!(
             "The proofs in the backup no longer count, for any of the {members} known members. For {minutes} minutes, \
-             a member is switched off only if it was Online since. A worker that was still leading has lost its lease.\n{}",
+             a member is powered off only if it was Online since. A worker that was still leading has lost its \
+             lease.\n{}",
             match enabled {
                 Some(true) =>
-                    "In the backup, protection is enabled. If you disabled it since, run `apelora disable`.",
-                Some(false) => "In the backup, protection is disabled. It stays so until `apelora enable`.",
+                    "In the backup, HA is enabled. If you disabled it since, run `apelora disable`.",
+                Some(false) => "In the backup, HA is disabled. It stays so until `apelora enable`.",
                 None =>
                     "The backup knows no `apelora enable` or `disable`, so each worker follows its setting dry_run.",
             }
@@ -70,7 +71,7 @@ impl Recorded {
 pub(super) fn run(args: DbRestoreArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (job, backup) = (Job::load(args.database, environment)?, args.file);
     if backup.is_dir() {
-        return Err(at(&backup)("it is a folder; name one of the backups in it"));
+        return Err(at(&backup)("it is a directory; name one of the backups in it"));
     }
     let (database, (recorded, kept)) = match &job.place {
         Place::File(file) => (file.display().to_string(), restore_file::run(&job, &backup, file)?),

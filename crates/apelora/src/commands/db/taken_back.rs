@@ -32,8 +32,8 @@ impl<'a> TakenBack<'a> {
 
     pub(super) fn sentences(&self) -> impl Iterator<Item = String> {
         let kinds = [
-            ("These targets GET NO MESSAGES until you repeat `apelora notify add`", &self.targets_gone),
-            ("These targets get messages again, as at the time of the backup", &self.targets_back),
+            ("These targets GET NO NOTIFICATIONS until you repeat `apelora notify add`", &self.targets_gone),
+            ("These targets get notifications again, as at the time of the backup", &self.targets_back),
             ("These holds are newer than the backup, and are GONE", &self.holds_gone),
             ("These holds are back", &self.holds_back),
         ];
@@ -49,7 +49,7 @@ impl<'a> TakenBack<'a> {
 /// Names the targets of a restored database, if there is none to compare it with.
 pub(in crate::commands) fn about_targets(restored: &Outline) -> String {
     match Vec::from_iter(restored.targets.iter().map(|(name, _)| name.as_str())) {
-        names if names.is_empty() => "Messages have no target.".to_owned(),
-        names => format!("Messages go to these targets: {}.", names.join(", ")),
+        names if names.is_empty() => "No notification target is configured.".to_owned(),
+        names => format!("Notifications go to these targets: {}.", names.join(", ")),
     }
 }

@@ -204,7 +204,7 @@ fn describe_failure(error: &EvacuationError, report: Option<&InstanceReport>, st
             format!("It is listed as Evacuated all the same. For a new evacuation, {restore}"),
         )
     } else {
-        ("it was not evacuated", "Mend the cause, and repeat this command".to_owned())
+        ("it was not evacuated", "Fix the cause, and repeat this command".to_owned())
     };
     let mut lines = vec![format!("{outcome}: {error}")];
     match report {
@@ -241,11 +241,12 @@ fn check(incus: &IncusConfig, member: &Member) -> Result<Survey, CommandError> {
 /// Says what Apelora does about a member that does not answer.
 fn silent_outlook(member: &Member) -> String {
     let condition = &member.condition;
-    let restart = "Apelora is about to restart its instances elsewhere, and a lock would hold up the power-off for that.";
+    let restart = "Apelora is about to restart its instances on other servers, and a lock would hold up the power-off \
+         for that.";
     let is_due = condition.state == MemberState::BeingSwitchedOff
         || (condition.state == MemberState::Silent && condition.will_be_switched_off);
     match condition.state {
-        MemberState::Healthy => format!("If it is protected and stays silent, {restart}"),
+        MemberState::Healthy => format!("If it is protected and stays offline, {restart}"),
         _ if is_due => restart.to_owned(),
         _ => format!(
             "Apelora says about it: {}. `apelora status` shows whether its instances restart.",

@@ -82,8 +82,8 @@ impl InstanceReport {
         };
         let shown = self.found.iter().filter(|(_, found)| is_shown(**found));
         grouped(shown.map(|(id, found)| (*found, name(id))), |found| match found {
-            Whereabouts::RunningElsewhere => "Running elsewhere".to_owned(),
-            Whereabouts::StoppedElsewhere => "Elsewhere, and stopped as before".to_owned(),
+            Whereabouts::RunningElsewhere => "Running on other servers".to_owned(),
+            Whereabouts::StoppedElsewhere => "On other servers, and stopped as before".to_owned(),
             Whereabouts::StoppedHere => format!("On {member}, and stopped as before"),
             Whereabouts::RunningHere => format!("STILL RUNNING on {member}"),
             Whereabouts::DownHere => format!("STOPPED on {member}"),

@@ -40,10 +40,8 @@ impl LockRequest<'_> {
             ClientError::Refused(mut refusal)
                 if refusal.status == 409 && refusal.message.contains(POWER_LOCK) =>
             {
-                let advice = format!(
-                    ". Another person's lock keeps {} on. Talk to them before you begin",
-                    self.member
-                );
+                let advice =
+                    format!(". Another user's lock keeps {} on. Talk to them before you begin", self.member);
                 refusal.message.push_str(&advice);
                 ClientError::Refused(refusal)
             }

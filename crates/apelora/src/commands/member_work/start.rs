@@ -135,7 +135,7 @@ pub(super) fn run(args: WorkStartArgs, environment: EnvVars) -> Result<(), Comma
     )];
     let is_safe = objections.is_empty();
     let assurance = if is_safe {
-        format!("Safe: restart it, switch it off, unplug it. Apelora does not switch it off {promise}")
+        format!("Safe: restart it, power it off, unplug it. Apelora does not power it off {promise}")
     } else {
         format!("Apelora begins no power-off {promise}")
     };
@@ -162,8 +162,8 @@ pub(super) fn run(args: WorkStartArgs, environment: EnvVars) -> Result<(), Comma
 
 const EVACUATED_EARLIER: &str =
     "NOT checked: its instances. It is listed as evacuated; --evacuate checks that none runs on it any more.";
-const NOT_EVACUATED: &str = "NOT safe: its instances. They stop with the server, and start elsewhere only when it is \
-    proven off; --evacuate first moves those that can move.";
+const NOT_EVACUATED: &str = "NOT safe: its instances. They stop with the server, and start on other servers only when \
+    it is fenced; --evacuate first moves those that can move.";
 
 fn find_lock<'a>(member: &'a Member, entry: &str) -> Option<&'a PowerLock> {
     member.power_locks.iter().find(|lock| lock.entry_uuid == entry)

@@ -125,7 +125,7 @@ pub(super) fn run(args: WorkStopArgs, environment: EnvVars) -> Result<(), Comman
         (None, _) => "",
         (Some(EvacuationOutcome::Done), true) => " It is restored.",
         (Some(EvacuationOutcome::Done), false) => {
-            " It is restored, but these instances are NOT back, and need you:"
+            " It is restored, but these instances are NOT back, and require action:"
         }
         (Some(EvacuationOutcome::Unchanged), true) => " It was not evacuated.",
         (Some(EvacuationOutcome::Unchanged), false) => {
@@ -172,8 +172,8 @@ fn require_running(member: &Member) -> Result<(), CommandError> {
     let name = &member.name;
     if member.condition.may_be_booting {
         return Err(CommandError::escaped(format_args!(
-            "{name} may be booting, so its lock stays. Wait until `apelora member list` says that it is running, and repeat \
-             this. If you see that it hangs: `apelora member end-boot {}`",
+            "{name} may be booting, so its lock stays. Wait until `apelora member list` says that it is online, and \
+             repeat this. If you see that it hangs: `apelora member end-boot {}`",
             shell_quote(name)
         )));
     }
@@ -193,15 +193,16 @@ fn require_running(member: &Member) -> Result<(), CommandError> {
             String::new()
         };
         return Err(CommandError::escaped(format_args!(
-            "{name} is not Online: without its lock, Apelora may switch it off {when}. Wait until `apelora member list` \
-             says that it is running, and repeat this. If it has failed and nobody works on it, add --switch-off{caveat}"
+            "{name} is not Online: without its lock, Apelora may power it off {when}. Wait until `apelora member \
+             list` says that it is online, and repeat this. If it has failed and nobody works on it, add \
+             --switch-off{caveat}"
         )));
     }
     if member.is_evacuated() && member.condition.state == MemberState::Silent {
         return Err(CommandError::escaped(format_args!(
-            "{name} does not answer, so its instances cannot come back yet. Wait until `apelora member list` no longer \
-             calls it silent, and repeat this. It may be booting. Only if you see that it has failed, add \
-             --switch-off"
+            "{name} does not answer, so its instances cannot come back yet. Wait until `apelora member list` no \
+             longer shows it as unreachable, and repeat this. It may be booting. Only if you see that it has failed, \
+             add --switch-off"
         )));
     }
     Ok(())
@@ -220,7 +221,7 @@ fn outlook(MemberDetail { member, leader, .. }: &MemberDetail) -> String {
     } else if member.network_lease.as_ref().is_some_and(NetworkLease::is_barred) {
         "Its boot is barred: if it has power, it may now reboot at any moment, without a shutdown."
     } else if member.is_offline() && !member.fenced {
-        "It is not Online, so it may be switched off at any moment. `apelora status` says what happens."
+        "It is not Online, so it may be powered off at any moment. `apelora status` says what happens."
     } else {
         "`apelora status` says whether it is protected."
     };

@@ -33,10 +33,10 @@ use crate::system;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Apelora has no access to Ceph, so it cannot see whether an image has the feature.
-const SECOND_LINE: &str = "A write that waits in a stalled network card is past the valve already. Ceph refuses such a late write \
-    if the image has the feature exclusive-lock, so give it to new volumes with `incus storage set POOL \
-    ceph.rbd.features=layering,exclusive-lock`, and keep other features that the pool names. For existing volumes, see \
-    /usr/share/doc/apelora/network-lease.md.";
+const SECOND_LINE: &str = "A write that waits in a stalled NIC is past the valve already. Ceph refuses such a late \
+    write if the image has the feature exclusive-lock, so give it to new volumes with `incus storage set POOL \
+    ceph.rbd.features=layering,exclusive-lock`, and keep other features that the pool names. For existing volumes, \
+    see /usr/share/doc/apelora/network-lease.md.";
 
 /// One run of a command.
 struct Run<'a> {
@@ -133,17 +133,17 @@ pub(super) fn enable(args: &NetworkLeaseArgs, environment: &EnvVars) -> Result<(
 pub(super) fn disable(is_confirmed: bool, environment: &EnvVars) -> Result<(), CommandError> {
     let mut run = Run::begin(environment)?;
     if run.phase() == Phase::Off {
-        return print_line("The network lease is off already.");
+        return print_line("The network lease is disabled already.");
     }
     run.refuse_early(&next_step(None, &run.look()?))?;
     say(
         "",
-        "This releases every member, and switches the network lease off. A member that fails then needs its BMC, or a \
-         person who confirms that it is off.",
+        "This releases every member, and disables the network lease. A member that fails then needs its BMC, or a \
+         manual confirmation that it is powered off.",
     )?;
     setup::confirm(is_confirmed)?;
     run.carry_out(None)?;
-    print_line("The network lease is off.")
+    print_line("The network lease is disabled.")
 }
 
 /// Returns the next step towards `wanted`. `None` wants the lease off.
@@ -171,15 +171,15 @@ fn announce(wanted: &Layout, phase: Phase) -> Result<(), CommandError> {
             LEASE.as_secs()
         ),
         format!(
-            "If the others still hear each other, they bar that member, and its instances start elsewhere. {} minutes \
-             after it learns of that, it REBOOTS without a shutdown. What it has not written yet is lost.",
+            "If the others still hear each other, they bar that member, and its instances start on other servers. {} \
+             minutes after it learns of that, it REBOOTS without a shutdown. What it has not written yet is lost.",
             BARRED_REBOOT.as_secs() / 60
         ),
         "After a crash or a power cut, Incus waits until the member hears the others. `apelora network-lease open-valve` \
          ends that wait, and opens a closed valve."
             .to_owned(),
         format!("The UDP port {} must stay open between all hosts. If it is blocked, all valves close.", wanted.port),
-        "Whoever has the key can cut members off and reboot them. Root on every host has it, and so has the worker."
+        "Whoever has the key can isolate and reboot members. Root on every host has it, and so has the worker."
             .to_owned(),
     ];
     points.extend((!wanted.open_ports.is_empty()).then(|| {
@@ -294,15 +294,15 @@ impl<'a> Run<'a> {
                 facts.off = BTreeSet::from_iter(off);
                 facts.recovery = members.iter().find(|member| is_in_recovery(member)).map(|member| {
                     format!(
-                        "the recovery of {} is under way; wait until `apelora status` says that it is over",
+                        "the failover of {} is in progress; wait until `apelora status` says that it is over",
                         member.name
                     )
                 });
             }
             Err(error) => {
                 facts.recovery = Some(format!(
-                    "it is not known whether a recovery is under way: {error}. Bring a server and its database back. \
-                     Until then, `apelora network-lease open-valve` is the way out of a closed valve"
+                    "it is not known whether a failover is in progress: {error}. Bring a server and its database \
+                     back. Until then, `apelora network-lease open-valve` is the way out of a closed valve"
                 ));
             }
         }
@@ -346,7 +346,7 @@ impl<'a> Run<'a> {
                     let Some((roster, _)) = &facts.present else { continue };
                     for name in facts.off.iter().filter(|name| roster.seat(name).is_some()) {
                         print_message(&printable(&format!(
-                            "{name} counts as off, and does not learn of this. If it still runs, reset it. Do not open \
+                            "{name} is fenced, and does not learn of this. If it still runs, reset it. Do not open \
                              its valve."
                         )));
                     }

@@ -117,8 +117,8 @@ fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
 fn check_members(cluster: &[String], hosts: &BTreeMap<String, Host>) -> Result<(), String> {
     if !(MIN_MEMBERS..=MAX_MEMBERS).contains(&cluster.len()) {
         return Err(format!(
-            "the network lease needs {MIN_MEMBERS} to {MAX_MEMBERS} members, and the cluster has {}. Protect them by their \
-             BMCs with `apelora bmc add`. If the lease is on, `apelora network-lease disable` switches it off",
+            "the network lease needs {MIN_MEMBERS} to {MAX_MEMBERS} members, and the cluster has {}. Protect them by \
+             their BMCs with `apelora bmc add`. If the lease is on, `apelora network-lease disable` disables it",
             cluster.len()
         ));
     }

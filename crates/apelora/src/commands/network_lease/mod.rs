@@ -35,10 +35,10 @@ const PROGRAM: &str = "usr/lib/apelora/apelora-lease";
 const OPENING_STEPS: [&str; 4] = [
     "Run `apelora network-lease show` on each member, and note those that it calls barred. If most members are off or have \
      no agent, note all.",
-    "Run this command on one member right after the other, before you mend anything. Begin with those that still send.",
+    "Run this command on one member right after the other, before you fix anything. Begin with those that still send.",
     "Reboot a member with `reboot -f -n` instead if you have noted it, if this command names it or refuses, or if one of \
      its instances was moved.",
-    "Run this command at once on each member that boots, until `apelora network-lease show` calls none opened by hand.",
+    "Run this command at once on each member that boots, until `apelora network-lease show` calls none opened manually.",
 ];
 /// How long the agents may take to report.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
@@ -65,9 +65,10 @@ fn order(roster: &Roster, orders: &Orders) -> Result<Round, CommandError> {
 
 fn open_valve(is_confirmed: bool, environment: &EnvVars) -> Result<(), CommandError> {
     let warning = format!(
-        "This host will send again, and start Incus, with or without a lease. The others cannot learn of that. They may \
-         have started its instances elsewhere, and may still do so LATER, when they hear each other again. IF THEY HAVE \
-         or do, {DOUBLE_RUN_WARNING}. It is safer to mend the network. Otherwise open every member that has power, or none:"
+        "This host will send again, and start Incus, with or without a lease. The others cannot learn of that. They \
+         may have started its instances on other servers, and may still do so LATER, when they hear each other again. \
+         IF THEY HAVE or do, {DOUBLE_RUN_WARNING}. It is safer to fix the network. Otherwise open every member that \
+         has power, or none:"
     );
     crate::prompt::explain(&hanging_indent("", &warning, terminal_width()));
     for (number, step) in (1..).zip(OPENING_STEPS) {

@@ -31,7 +31,9 @@ pub(in crate::commands) fn successor(old: &Roster) -> Result<String, CommandErro
 /// Says what a member with this valve needs before it can join.
 fn obstacle(name: &str, valve: Valve) -> Option<String> {
     let cause = match valve {
-        Valve::Barred => "is barred from the network lease, so its instances may run elsewhere. Reboot it",
+        Valve::Barred => {
+            "is barred from the network lease, so its instances may run on other servers. Reboot it"
+        }
         Valve::Closed => {
             "has a closed valve. If its peers are lost, nobody knows whether they had barred it, so reboot it"
         }

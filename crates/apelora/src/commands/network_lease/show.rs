@@ -72,7 +72,7 @@ pub(in crate::commands) fn render(
 }
 
 fn headline(roster: Option<&Roster>) -> String {
-    const OFF: &str = "The network lease is off. `apelora network-lease enable` switches it on.";
+    const OFF: &str = "The network lease is disabled. To enable it, run `apelora network-lease enable`.";
     let roster = match roster {
         Some(roster) if roster.phase == Phase::Off => return OFF.to_owned(),
         Some(roster) => roster,

@@ -142,7 +142,7 @@ fn carry_out(work: &mut Work<'_>, steps: &[Step]) -> Result<(), CommandError> {
             let state = if is_stopped || source.is_some() { ", and Apelora is stopped on this host" } else { "" };
             let way_back = source.map(|url| format!("\nOr go back to the old database: apelora setup --database-url {url}"));
             CommandError::Failed(format!(
-                "{error}\nThe setup is not finished{state}. Mend the cause and repeat the command: it goes on from here.{}",
+                "{error}\nThe setup is not finished{state}. Fix the cause and repeat the command: it goes on from here.{}",
                 way_back.unwrap_or_default()
             ))
         })?;

@@ -16,8 +16,8 @@ use crate::local::settings::{DATABASE_URL, is_sqlite};
 
 const EMPTY_MAP: &str = "{\n  \"members\": {}\n}\n";
 
-pub(super) const NO_DRY_RUN: &str = "The worker of this host will not be in a dry run. Unless `apelora disable` was run, \
-    it can switch a failed server off as soon as that has a BMC.";
+pub(super) const NO_DRY_RUN: &str = "The worker of this host will not be in a dry run. Unless `apelora disable` was \
+    run, it can fence a failed server as soon as that has a BMC.";
 
 const UNNAMED_DATABASE: &str = "this host has a replicated database that its settings do not name. If other hosts have it \
     too, run `apelora setup --join` with a token or the join file of one of them. If none has ever joined, remove it as 'Start again on a \

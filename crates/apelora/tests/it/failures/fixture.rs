@@ -126,7 +126,7 @@ impl Fixture {
     pub(crate) async fn is_proven_off(&self) -> bool {
         let victim = self.victim().await;
         let proven = victim.row.proof.as_ref().is_some_and(|p| p.incarnation == victim.row.incarnation);
-        assert!(!(proven && self.site.cluster().has_power(VICTIM).unwrap()), "proven off, and it has power");
+        assert!(!(proven && self.site.cluster().has_power(VICTIM).unwrap()), "fenced, and it has power");
         proven
     }
 

@@ -118,7 +118,7 @@ async fn wait_for_restarts(fixture: &Fixture) {
             let on = fixture.site.cluster().running_on(project, name);
             (on.len() == 1 && on[0] != VICTIM).then_some(())
         };
-        until(&format!("{project}/{name} to run elsewhere"), runs).await;
+        until(&format!("{project}/{name} to run on other servers"), runs).await;
     }
 }
 
@@ -144,7 +144,7 @@ pub(super) async fn assert_invariants(fixture: &Fixture, first_is_dead: bool) {
         assert_eq!(
             fixture.site.bmc(member).unwrap().power_off_requests(),
             0,
-            "{member} was to be switched off"
+            "{member} was to be powered off"
         );
     }
     assert!(fixture.site.cluster().ran_twice().is_empty(), "{:?}", fixture.site.cluster().ran_twice());

@@ -163,7 +163,7 @@ async fn run_once(engine: Engine, fault: Fault, step: Step, bmc: BmcKind) -> Res
 /// returns the lock.
 async fn reach_step(fixture: &Fixture, step: Step) -> Result<Option<DatabaseLock>, StepMissed> {
     let leader = &fixture.workers[0];
-    leader.wait_for_log("s3: silent for").await;
+    leader.wait_for_log("s3: offline for").await;
     match step {
         Step::Grace => {
             sleep(Duration::from_secs(7)).await;
@@ -202,7 +202,7 @@ async fn reach_step(fixture: &Fixture, step: Step) -> Result<Option<DatabaseLock
             sleep(Duration::from_millis(3_500)).await;
             return Ok(Some(step_lock));
         }
-        Step::Recovery => drop(leader.wait_for_log("s3 is proven off by its power").await),
+        Step::Recovery => drop(leader.wait_for_log("s3 is fenced by its BMC").await),
     }
     Ok(None)
 }

@@ -96,7 +96,7 @@ async fn take_over(engine: Engine) {
     let fault = entries().await;
     assert_eq!(fault.len(), 1);
     let worker = worker("w1", folder.path(), &site, database.url(), "info");
-    worker.wait_for_log("s3 must be proven off again").await;
+    worker.wait_for_log("s3 must be fenced again").await;
     for (project, instance) in VICTIM_INSTANCES {
         let running = async || cluster.running_on(project, instance).pop();
         assert_eq!(until("the restart", running).await, "s4", "the other members are held");

@@ -119,7 +119,7 @@ fn a_deletion_needs_a_yes_and_what_stayed_is_named() {
         0,
         &[
             "is locked for you",
-            "\nRunning elsewhere: web3 on s1.\nSTOPPED on s3: licence.\nDELETED: shop/build.\n",
+            "\nRunning on other servers: web3 on s1.\nSTOPPED on s3: licence.\nDELETED: shop/build.\n",
         ],
     );
     work.script(STOP, 0, &["Moved back: web3 from s"]);

@@ -33,7 +33,8 @@ impl ConfigCopy {
         let mut folders = ["", "apelora", "etc/apelora"].into_iter().map(|below| given.join(below));
         let folder = folders.find(|folder| folder.join(NAMES[0]).exists()).ok_or_else(|| {
             refusal(format!(
-                "{} is no folder with {}. Give --restore the unpacked copy of /etc/apelora, and --backup the database's backup",
+                "{} is no directory with {}. Give --restore the unpacked copy of /etc/apelora, and --backup the \
+                 database's backup",
                 given.display(),
                 NAMES[0]
             ))

@@ -61,7 +61,7 @@ impl Source {
             (Some(backup), _) => std::path::absolute(backup)?,
         };
         if backup.is_dir() {
-            return Err(refusal("--backup is a folder; name one of the backups in it"));
+            return Err(refusal("--backup is a directory; name one of the backups in it"));
         }
         let mut header = [0; SQLITE_HEADER.len()];
         let is_read =

@@ -243,5 +243,6 @@ fn database_hosts(
     }
 }
 
-pub(super) const NEXT_STEPS: &str = "A restore begins in a dry run, which PROTECTS NOTHING. When all hosts have joined, check the holds and the \
-    targets of messages, and run `apelora enable`. If you use the network lease, also run `apelora network-lease enable`.";
+pub(super) const NEXT_STEPS: &str = "A restore begins in a dry run, which PROTECTS NOTHING. When all hosts have \
+    joined, check the holds and the notification targets, and run `apelora enable`. If you use the network lease, \
+    also run `apelora network-lease enable`.";
