@@ -185,7 +185,7 @@ def returned(site):
             # stopped even if m3 has started it, and the worker has to say that it may run there.
             assert step == 'proof_lost' and where in ([], ['m3']), f'{instance}: {step}, runs on {where}'
             equal(listed[1], 'Stopped', str(instance))
-            site.wait_for('gave_up', f'{instance.name} (project {instance.project}) was given up: m3 is not proven off', 5)
+            site.wait_for('gave_up', f'{instance.name} (project {instance.project}) was given up: m3 is not fenced', 5)
             eventually(lambda: site.member('m3')['member']['condition']['needs_person'], 30, 'm3 asks for a person')
             unseen += where == ['m3']
     site.say(f'{unseen} of those given up run on m3 without being shown there')
@@ -308,7 +308,7 @@ def exchanged(site):
     site.bmcs.exchange('m1', 'm3')
     site.worker()
     site.knows()
-    site.wait_for('state', 'm3: running, but its BMC belongs to another server', 60)
+    site.wait_for('state', 'm3: online, but its BMC belongs to another server', 60)
     site.broken()
     site.cluster.script('cut', 'm3', 'all')
     site.wait_for('refused', 'm3', LONG)
@@ -358,7 +358,7 @@ def hands_inside(site):
     apelora(*stop, code=1, APELORA_ENDPOINT=site.server.url)
     site.cluster.script('heal', 'm3')
     eventually(site.cluster.all_online, 90, 'm3 is back')
-    eventually(lambda: site.member('m3')['member']['condition']['sentence'].startswith('running'), 30, 'listed as running')
+    eventually(lambda: site.member('m3')['member']['condition']['sentence'].startswith('online'), 30, 'listed as running')
     apelora(*stop, APELORA_ENDPOINT=site.server.url)
     equal(web.where(), ['m3'])
     site.power_offs()
@@ -385,7 +385,7 @@ def booting(site):
         site.bmcs.switch_on(member)
     for member in ('m1', 'm2'):
         site.cluster.script('heal', member)
-    site.wait_for('state', 'm3: booting', LONG)
+    site.wait_for('state', 'm3: possibly booting', LONG)
     nothing_is_sent(site)
     site.cluster.script('heal', 'm3')
     eventually(site.cluster.all_online, 90, 'm3 is back')
@@ -408,7 +408,7 @@ def switched_on(site):
     eventually(lambda: 'starting' in [step for step, _ in site.steps().values()], LONG, 'a restart is under way')
     site.bmcs.switch_on('m3')
     site.wait_for('withdrawn', 'm3', LONG)
-    site.wait_for('state', 'm3: booting', 60)
+    site.wait_for('state', 'm3: possibly booting', 60)
     # A start that was in flight ends. After that, the storage would allow a start: only the worker prevents it.
     time.sleep(5)
     site.cluster.lease(LEASE)
@@ -519,6 +519,6 @@ def audited(site, member):
 def shown(site, member):
     """What a person sees."""
     table = apelora('member', 'list', APELORA_ENDPOINT=site.server.url)
-    assert f'{member}: proven off' in table, table
+    assert f'{member}: fenced' in table, table
     text = apelora('audit', 'list', '--member', member, APELORA_ENDPOINT=site.server.url)
     assert 'cluster.member.recovered' in text, text

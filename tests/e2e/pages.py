@@ -22,7 +22,7 @@ PAGES = {'servers': '/ui/', 'server': '/ui/servers/s1', 'instances': '/ui/instan
          'capacity': '/ui/capacity?fails=s3', 'incidents': '/ui/incidents', 'availability': '/ui/availability',
          'planned': '/ui/holds?planned=true', 'document': '/ui/docs/pages', 'missing': '/ui/nothing'}
 TYPED_1_1 = {'OpenStack-API-Version': 'baremetal-maintenance 1.1'}
-PROTECTED = '4 of 4 servers are protected. Nothing is needed from you.'
+PROTECTED = '4 of 4 servers are protected. No action required.'
 
 
 class Pages(Demo):
@@ -82,22 +82,23 @@ def failure():
         expect(page.locator('#notice')).to_contain_text('Done.')
         expect(page).to_have_url(f'{demo.url}/ui/')
         page.evaluate('window.isSamePage = true')
-        expect(title).to_have_text('s3 is silent. 6 instances are down.')
-        expect(page.locator('#findings li', has_text='it is switched off in').get_by_role('button')).to_have_text(
+        expect(title).to_have_text(
+        's3 is offline: it will be fenced by its BMC unless it comes back. 6 instances are down. No action required yet.')
+        expect(page.locator('#findings li', has_text='it will be fenced by its BMC in').get_by_role('button')).to_have_text(
             'Stop the countdown: lock s3')
         expect(page.locator('.fleet a.failed')).to_have_count(1)
         looks_good(page, SHOTS / 'silent')
-        outcome = 's3 is off. 2 instances are down.'
+        outcome = 's3 is fenced (BMC power-off). 2 instances are down. Action required.'
         expect(title).to_have_text(outcome)
         expect(page.locator('#affected dd')).to_have_text(['cache licence', 'batch', 'build shop/db2 shop/queue'])
         expect(other_tab).to_have_title(re.compile(f'^{outcome}'))
         other_tab.close()
         steps = page.locator('#failure-s3 .steps')
-        expect(steps).to_contain_text('Instances run elsewhere (done)')
-        expect(steps).to_contain_text('You repair it and switch it on (needs a person)')
+        expect(steps).to_contain_text('Instances run on other servers (done)')
+        expect(steps).to_contain_text('You repair it and power it on (action required)')
         counts = [int(re.search(r'(\d+) instance', text)[1]) for text in page.locator('.fleet li').all_inner_texts()]
         equal(sum(counts), len(demo.api()('GET', '/apelora/v1/instances').json['instances']), 'each instance counts once')
-        expect(steps).to_contain_text(re.compile(r'Instances run elsewhere \(done\)[0-9:]+ \+\d:\d\d'))
+        expect(steps).to_contain_text(re.compile(r'Instances run on other servers \(done\)[0-9:]+ \+\d:\d\d'))
         expect(page.locator('#findings').get_by_role('link', name='Open the BMC of s3')).to_be_visible()
         expect(page.locator('#lanes h2')).to_have_text('Last 12 minutes')
         page.evaluate('document.querySelector("#notice")?.remove()')
@@ -130,7 +131,7 @@ def morning_after(demo):
     plain = demo.open(java_script_enabled=False)
     plain.goto(page.url)
     expect(plain.locator('#steps .milestone .what')).to_have_text([
-        's3 answers for the last time.', re.compile('^s3 is proven off'), '3 instances run again on other servers.', 's3 is back.'])
+        's3 answers for the last time.', re.compile('^s3 is fenced'), '3 instances run again on other servers.', 's3 is back.'])
     expect(plain.locator('#instances tr', has_text='licence')).to_contain_text('It came back with s3.')
     expect(plain.locator('#instances tr', has_text='batch')).to_contain_text('left stopped')
     plain.get_by_text('As Markdown').click()
@@ -150,8 +151,8 @@ def countdown():
         demo.play('cut', 's2')
         page.get_by_role('button', name='Stop the countdown: lock s2').click()
         expect(page.locator('#work')).to_contain_text('I am looking at it')
-        expect(page.locator('h1')).to_have_text('s2 is silent and locked.')
-        expect(page.locator('#decision')).to_contain_text('It is locked, so it is not switched off.')
+        expect(page.locator('h1')).to_have_text('s2 is offline and locked.')
+        expect(page.locator('#decision')).to_contain_text('It is locked, so it is not powered off.')
 
 
 def planned_reboot():
@@ -164,12 +165,12 @@ def planned_reboot():
         page.get_by_label('What work are you doing?').fill('new disk, see `HW-3801`\u202e')
         page.get_by_role('button', name='Begin').click()
         demo.play('break', 's2')
-        expect(page.locator('h1')).to_have_text('s2 is silent during planned work.')
+        expect(page.locator('h1')).to_have_text('s2 is offline and locked.')
         expect(page.locator('#work bdi').last).to_have_text('new disk, see `HW-3801`')
         expect(page.get_by_role('button', name='s2 is off…')).to_be_hidden()
         expect(page.locator('main')).not_to_contain_text('UTC')
         page.goto('/ui/')
-        expect(page.locator('h1')).to_contain_text('s2 is in planned work.')
+        expect(page.locator('h1')).to_contain_text('s2 is in planned maintenance.')
         expect(page.locator('.now.wrong, .state.wrong')).to_have_count(0)
         looks_good(page, SHOTS / 'work')
         equal(page.complaints, [], 'complaints')

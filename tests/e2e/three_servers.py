@@ -238,9 +238,9 @@ def says_that_it_is_alone(host, seconds):
     assert slowest < ANSWER_SECONDS, f'{slowest:.1f} s'
     for arguments in ([], ['--format', 'json']):
         told = LAB.on(host, 'apelora', 'member', 'list', *arguments)
-        assert 'no majority' in told, told
+        assert 'no quorum' in told, told
     page = LAB.api(host)('GET', '/ui/')
-    assert 'no majority' in page.text, page
+    assert 'no quorum' in page.text, page
     equal(LAB.api(host)('GET', '/readyz').status, 503)
     assert LAB.on(host, 'apelora-galera', 'status', code=1).startswith('no majority')
     return f'{refused} changes refused on h{host}, the slowest after {slowest:.1f} s'

@@ -106,7 +106,7 @@ manual_and_completions() {
   [[ ! -e $root/usr/share/man/man1/apelora-package-files.1.gz ]] || { echo "the hidden command has a page"; return 1; }
   # shellcheck disable=SC2016 # the inner shell's
   in_root bash -c '. /usr/share/bash-completion/completions/apelora; COMP_WORDS=(apelora wor) COMP_CWORD=1
-    _apelora apelora wor apelora; [[ ${COMPREPLY[*]} = worker ]]'
+    _clap_complete_apelora apelora wor apelora; [[ ${COMPREPLY[*]} = worker ]]'
 }
 
 upgrade_makes_the_schema() {

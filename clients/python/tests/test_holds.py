@@ -231,7 +231,7 @@ def test_with_a_server_that_offers_only_version_1_0(
 
 def test_a_window_is_moved_by_its_author(anna: Operator, ben: Operator) -> None:
     done = anna.cli.run("node", "maintenance", "add", "n1", "n2", *WINDOW, "--ref", "CHG-1", *SATURDAY)
-    assert "In local time: from " in done.stderr and "switches the server on again" in done.stderr
+    assert "In local time: from " in done.stderr and "powers the server on again" in done.stderr
     next_week = ("move", "--ref", "CHG-1", "--from", "2090-01-14T21:00Z")
     assert ben.change(*next_week, code=1) == ["refused", "refused"]
     assert anna.change(*next_week) == ["moved", "moved"]

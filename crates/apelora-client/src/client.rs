@@ -210,6 +210,11 @@ impl Client {
         Ok(self.session().await?.account.clone())
     }
 
+    /// Returns the address of the server's web pages, which ends with `/ui/`. Logs in if necessary.
+    pub async fn pages_url(&self) -> Result<String, ClientError> {
+        Ok(format!("{}/ui/", self.session().await?.address))
+    }
+
     /// Returns the highest version of the typed maintenance API that client and server share.
     ///
     /// The result is `None` if discovery offers none, as with a plain Ironic.

@@ -23,7 +23,7 @@ impl Client {
     /// The error is [`ClientError::Unsupported`] if the server is too old to give a verdict.
     pub async fn status(&self) -> Result<Status, ClientError> {
         let status = self.get_json("/apelora/v1/status".to_owned()).await;
-        status.map_err(|error| error.unsupported_if_404("a verdict on the cluster"))
+        status.map_err(|error| error.unsupported_if_404("the cluster status"))
     }
 
     /// Reads all instances of the cluster.
@@ -132,7 +132,7 @@ impl Client {
         let path = if enabled { "/apelora/v1/enable" } else { "/apelora/v1/disable" };
         let body = SetSwitch { reason: reason.map(str::to_owned) };
         let answer = self.call(&ApiCall::new(Method::Post, path.to_owned()).json(&body)?).await;
-        decode(&answer.map_err(|error| error.unsupported_if_404("enabling and disabling protection"))?)
+        decode(&answer.map_err(|error| error.unsupported_if_404("enabling and disabling HA"))?)
     }
 
     /// Reads the API server's current settings.

@@ -63,7 +63,7 @@ pub fn check<'a>(
     for address in hosts.iter().filter(|address| *address != own) {
         if !known.positions.contains_key(address.as_str()) {
             return Err(format!(
-                "nothing is known of {address}: run 'apelora-galera position' there. If that host is switched off and \
+                "nothing is known of {address}: run 'apelora-galera position' there. If that host is powered off and \
                  will not return with its data, add: --lost {address}. With --force, the agents collect the positions"
             ));
         }

@@ -137,7 +137,7 @@ pub fn not_watched_secs(gaps: &[Gap], start: UnixTime, now: UnixTime) -> u64 {
 pub fn availability_sentences(all: &Availability, period: &WatchedPeriod) -> String {
     let past = match all.instances.iter().filter(|it| it.within(period.days).unplanned_secs > 0).count() {
         0 if period.not_watched_secs > 0 => {
-            "No unplanned downtime of an instance is known, but Apelora was not always watching.".to_owned()
+            "No unplanned downtime of an instance is known, but Apelora was not always monitoring.".to_owned()
         }
         0 => "Apelora saw no unplanned downtime of an instance.".to_owned(),
         1 => "1 instance had unplanned downtime.".to_owned(),

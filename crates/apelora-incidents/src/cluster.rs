@@ -100,8 +100,8 @@ impl ClusterFailure {
             self.outage.sentence(now),
             say(
                 |it| it.valve.is_some(),
-                &format!("had a closed valve for at most {closed}"),
-                &format!("had closed valves for at most {closed}"),
+                &format!("was isolated for at most {closed}"),
+                &format!("were isolated for at most {closed}"),
             ),
             say(|it| it.booted_at.is_some(), "booted in that time", "booted in that time"),
             say(|it| it.until.is_none(), "is still away", "are still away"),
@@ -112,8 +112,8 @@ impl ClusterFailure {
     /// Says what is known only within limits.
     pub(crate) fn notes(&self) -> Vec<String> {
         let own_story = self.parts.iter().filter(|part| !part.server.is_found_later);
-        let limit = "Apelora could not see the instances in this time. It counts those of servers that had a closed valve, \
-                     booted or stayed away, from their last sign of life. The others may have been cut off too.";
+        let limit = "Apelora could not see the instances in this time. It counts those of servers that were isolated, \
+                     booted or stayed offline, from their last sign of life. The others may have been isolated too.";
         let links =
             own_story.map(|part| format!("The incident {} has the steps of {}.", part.id(), part.member()));
         std::iter::once(limit.to_owned()).chain(links).collect()

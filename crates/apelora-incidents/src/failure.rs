@@ -221,7 +221,7 @@ impl Failure {
 
     fn sentence(&self, away_secs: Option<u64>, now: UnixTime) -> String {
         let member = self.member();
-        let Some(away) = away_secs.map(format_downtime) else { return format!("{member} was proven off.") };
+        let Some(away) = away_secs.map(format_downtime) else { return format!("{member} was fenced.") };
         let server = match &self.cluster {
             _ if !self.is_followed => return format!("{member} was away for at least {away}."),
             Some(cluster) => cluster.sentences(now),

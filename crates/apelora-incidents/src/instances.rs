@@ -112,7 +112,7 @@ fn with_downtime(
         None => "It is still down.".to_owned(),
         Some(InstanceEnd::Runs(member)) if member == failure.member() => {
             match failure.server.valve.filter(|_| failure.server.is_valve_only()) {
-                Some(_) => format!("It was cut off until the valve of {member} opened."),
+                Some(_) => format!("It was isolated until {member} regained its network lease."),
                 None => format!("It came back with {member}."),
             }
         }

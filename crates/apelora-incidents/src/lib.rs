@@ -80,11 +80,11 @@ fn notes(failure: &Failure, steps: &[IncidentStep]) -> Vec<String> {
     ];
     if failure.is_seen_late {
         notes.push(
-            "It began before incidents were recorded, so steps and messages may be missing.".to_owned(),
+            "It began before incidents were recorded, so steps and notifications may be missing.".to_owned(),
         );
     } else if failure.start() != IncidentStart::FirstRecord && steps.iter().all(|step| step.target.is_none())
     {
-        notes.push("No message about it is recorded as accepted by a target.".to_owned());
+        notes.push("No notification about it is recorded as accepted by a target.".to_owned());
     }
     notes
 }

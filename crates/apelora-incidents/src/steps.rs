@@ -38,7 +38,7 @@ pub(crate) fn steps(failure: &Failure, rows: &[AuditRow], records: &[FenceRecord
         drafts.push(draft(
             failure.outage.noticed_at,
             SILENT,
-            format!("Apelora finds {} silent.", failure.member()),
+            format!("Apelora detects that {} is unreachable.", failure.member()),
         ));
     }
     drafts.extend(records.iter().filter(|record| record.permit_at.is_some()).flat_map(record_steps));
@@ -94,10 +94,10 @@ fn first_step(failure: &Failure) -> Draft {
 fn told_steps(failure: &Failure) -> impl Iterator<Item = Draft> {
     let (member, server) = (failure.member(), &failure.server);
     let steps = [
-        server.valve.map(|it| draft(it.from, "valve_closed", format!("The valve of {member} closes."))),
         server
             .valve
-            .map(|it| draft(it.until, "valve_opened", format!("The valve of {member} is open again."))),
+            .map(|it| draft(it.from, "valve_closed", format!("{member} is isolated by its network lease."))),
+        server.valve.map(|it| draft(it.until, "valve_opened", format!("{member} is no longer isolated."))),
         server.booted_at.map(|at| draft(at, "booted", format!("{member} boots."))),
     ];
     steps.into_iter().flatten()
@@ -106,7 +106,7 @@ fn told_steps(failure: &Failure) -> impl Iterator<Item = Draft> {
 fn record_steps(record: &FenceRecord) -> impl Iterator<Item = Draft> {
     let (decision, request) = match record.way() {
         Way::Bar => ("bar its boot", "The other members are told to bar it."),
-        Way::PowerOff => ("switch it off", "The power-off is sent to its BMC."),
+        Way::PowerOff => ("power it off", "The power-off is sent to its BMC."),
     };
     let offline = format_downtime(record.offline_for_secs as u64);
     let steps = [
@@ -139,7 +139,7 @@ fn row_step(failure: &Failure, row: &AuditRow) -> Option<Draft> {
     let sentence = match row.action.as_str() {
         DELIVERED if field("incident") == Some(&failure.id()) => {
             target = field("target").map(str::to_owned);
-            format!("{} is told: {}.", field("target")?, field("title")?)
+            format!("{} is notified: {}.", field("target")?, field("title")?)
         }
         action if failure.cluster.is_some() && (row.member.is_some() || action == WATCH_RESUMED) => {
             return None;
@@ -151,7 +151,7 @@ fn row_step(failure: &Failure, row: &AuditRow) -> Option<Draft> {
         DELIVERED | INCIDENT_ENDED | DOWNTIME_ENDED | SILENT => return None,
         _ if is_success && is(AuditAction::ConfirmedOff) => {
             format!(
-                "A person confirms that {} is off: {}",
+                "{} is confirmed manually to be powered off: {}",
                 failure.member(),
                 field("reason").unwrap_or_default()
             )
@@ -208,7 +208,7 @@ fn last_steps(failure: &Failure) -> Vec<Draft> {
         Cause::Overrun(at) => Some(draft(
             at,
             SILENT,
-            format!("{member} is still away, and that no longer counts as planned work."),
+            format!("{member} is still away, and that no longer counts as planned maintenance."),
         )),
         Cause::Unplanned | Cause::Planned(_) => None,
     };

@@ -76,12 +76,12 @@ fn the_steps_name_who_was_told_and_who_acted() {
     let detail = detail(failure, &rows, Vec::new(), T + DAY);
     let expected = [
         (0, "s3 answers for the last time."),
-        (25, "Apelora finds s3 silent."),
+        (25, "Apelora detects that s3 is unreachable."),
         (30, "A power lock is placed: mine"),
         (40, "cluster.member.power_off. This is recorded 2 times."),
         (60, "1 instance runs again on other servers."),
         (300, "s3 is back."),
-        (400, "pager is told: All clear."),
+        (400, "pager is notified: All clear."),
     ];
     assert_eq!(timeline(&detail), expected);
     assert_eq!(
@@ -325,15 +325,15 @@ fn each_outage_of_the_cluster_is_one_incident_with_its_valves() {
     let [plain, second, first] = [plain, second, first].map(|it| detail(it, &[], Vec::new(), T + 2 * DAY));
     assert_eq!(
         first.incident.sentence,
-        "Apelora had no answer from the cluster for 70 s. s1 and s2 had closed valves for at most 20 s. 2 instances were \
+        "Apelora had no answer from the cluster for 70 s. s1 and s2 were isolated for at most 20 s. 2 instances were \
          down for at most 60 s."
     );
     let expected = [
         (0, "Apelora sees the cluster for the last time."),
-        (40, "The valve of s1 closes."),
-        (40, "The valve of s2 closes."),
-        (60, "The valve of s1 is open again."),
-        (60, "The valve of s2 is open again."),
+        (40, "s1 is isolated by its network lease."),
+        (40, "s2 is isolated by its network lease."),
+        (60, "s1 is no longer isolated."),
+        (60, "s2 is no longer isolated."),
         (70, "Apelora sees the cluster again."),
     ];
     assert_eq!(timeline(&first), expected);

@@ -161,8 +161,8 @@ pub enum IpmiError {
 
 fn silence_remedy(awaited: &str) -> &'static str {
     match awaited {
-        "RAKP 2" => "some BMCs stay silent for an unknown user name: check the account",
-        "RAKP 4" => "some BMCs stay silent for a wrong BMC key: check kg_secret",
+        "RAKP 2" => "some BMCs do not answer an unknown user name: check the account",
+        "RAKP 4" => "some BMCs do not answer a wrong BMC key: check kg_secret",
         "Open Session Response" => {
             "check the address, UDP port 623 and that IPMI over LAN is enabled; a BMC that ignores cipher suite 17 needs \
              \"cipher_suites\": [3]"

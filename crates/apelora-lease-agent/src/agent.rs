@@ -54,9 +54,7 @@ struct Edge<'a> {
 pub fn run(paths: &Paths, has_systemd: bool) -> Result<()> {
     if paths.was_never_switched_on() {
         let _ = sd_notify::notify(&[NotifyState::Ready]);
-        notice::log(
-            "The network lease was never switched on here. `apelora network-lease enable` does that.",
-        );
+        notice::log("The network lease was never enabled here. `apelora network-lease enable` does that.");
         return Ok(());
     }
     let running = Daemon::Agent.begin(paths)?;

@@ -17,9 +17,9 @@ use crate::sockets::Sockets;
 use crate::state::{self, State};
 use crate::{Result, agent, clock, gate, opening, process, roster_file, rules};
 
-const NEVER_ON: &str = "The network lease was never switched on for this host.";
-const OPENED: &str = "The valve is open, and Incus may start. IF THIS MEMBER'S INSTANCES WERE RESTARTED ELSEWHERE, they \
-    run twice, and their data can be destroyed.";
+const NEVER_ON: &str = "The network lease was never enabled for this host.";
+const OPENED: &str = "The valve is open, and Incus may start. IF THIS MEMBER'S INSTANCES WERE RESTARTED ON OTHER \
+    SERVERS, they run twice, and their data can be destroyed.";
 const NO_VALVE: &str = "This host has no valve, and its Incus does not wait.";
 const OPEN_THE_OTHERS: &str = "Now open every other member that has power, and each one that boots. Those that you leave \
     out may later restart the instances of the opened ones.";
@@ -98,8 +98,8 @@ pub fn open(paths: &Paths) -> Result<String> {
     let state = read_state(paths)?;
     let by_peer = is_barred_by_a_peer(paths, &state);
     if is_barred(paths, &state) || by_peer == Ok(true) {
-        return Err("This member's boot is barred, so its instances may run elsewhere. Its valve stays closed. Restart \
-                    the host with `reboot -f -n`, which does not wait for the storage."
+        return Err("This member's boot is barred, so its instances may run on other servers. Its valve stays closed. \
+                    Restart the host with `reboot -f -n`, which does not wait for the storage."
             .to_owned());
     }
     paths.make_run_directory()?;
@@ -128,7 +128,7 @@ pub fn open(paths: &Paths) -> Result<String> {
     // The valve is open before this waits for the disk.
     if let Some(noted) = noted {
         lines.extend(opening::keep(paths, opening).and(noted).err().map(|why| {
-            format!("WARNING: {why}. Mend that and repeat this, or this host may later help to count an opened member as off.")
+            format!("WARNING: {why}. Fix that and repeat this, or this host may later help to count an opened member as off.")
         }));
         lines.push(OPEN_THE_OTHERS.to_owned());
     }
@@ -163,17 +163,15 @@ pub fn show(paths: &Paths) -> Result<String> {
             format!("This member is armed. Its valve is open for {} s more.", (held.deadline - now).as_secs())
         }
         None if paths.is_set(Flag::OpenedByHand) => {
-            "This member's valve was opened by hand. The other members have not released it yet.".to_owned()
+            "This member's valve was opened manually. The other members have not released it yet.".to_owned()
         }
         None if gate::may_be_armed(paths) && paths.is_set(Flag::IncusMayRun) => {
             "This member has no valve, although the other members may not have released it.".to_owned()
         }
         None if gate::may_be_armed(paths) => format!("{} {}", notice::HOLDS_INCUS, notice::WAY_OUT),
-        None if is_seated => {
-            "This member is released: it has no valve, and cannot be proven cut off.".to_owned()
-        }
+        None if is_seated => "This member is released: it has no valve, and cannot be fenced.".to_owned(),
         None if stored.is_some_and(|it| it.roster.phase == Phase::Off) => {
-            "The network lease is off.".to_owned()
+            "The network lease is disabled.".to_owned()
         }
         None => "This host takes no part in the network lease.".to_owned(),
     }];

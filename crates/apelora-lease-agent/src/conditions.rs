@@ -169,7 +169,7 @@ impl Checker {
         if self.paths.read(Flag::Offloaded) != Ok(false) {
             return Err(
                 "its Open vSwitch offloads or has done so in this boot (hw-offload), which may bypass the valve; \
-                 switch that off and reboot, or use a BMC"
+                 disable that and reboot, or use a BMC"
                     .into(),
             );
         }

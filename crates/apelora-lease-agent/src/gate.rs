@@ -26,7 +26,7 @@ pub fn wait(paths: &Paths) -> Result<()> {
             let cause = match state::read(&paths.state()) {
                 Ok(State::Valid(stored)) if stored.is_enrolled => notice::HOLDS_INCUS.to_owned(),
                 _ => format!(
-                    "Incus waits on this member, because its instances may run elsewhere. {}",
+                    "Incus waits on this member, because its instances may run on other servers. {}",
                     notice::LOST_STATE
                 ),
             };

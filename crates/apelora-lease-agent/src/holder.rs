@@ -170,7 +170,7 @@ impl<'a> Holder<'a> {
 
     fn hold(&mut self, held: Held) -> Result<()> {
         if self.paths.is_set(Flag::OpenedByHand) {
-            return Err("its valve was opened by hand".to_owned());
+            return Err("its valve was opened manually".to_owned());
         }
         let recorded = held.record(self.paths);
         if self.held.is_none() {

@@ -21,8 +21,8 @@ pub const BARRED: &str = "This member's valve is closed for the rest of this boo
     and may run its instances.";
 pub const LOST_STATE: &str =
     "The agent has lost its state, or was rolled back. Run `apelora network-lease enable` again.";
-pub const HOLDS_INCUS: &str = "Incus waits on this member: it was armed before this boot, so its instances may run \
-    elsewhere. Incus starts when the agents of other members answer this one's.";
+pub const HOLDS_INCUS: &str = "Incus waits on this member: it was armed before this boot, so its instances may run on \
+    other servers. Incus starts when the agents of other members answer this one's.";
 
 /// What a message at the login is about.
 #[derive(Clone, Copy, Debug)]

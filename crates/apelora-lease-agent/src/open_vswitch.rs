@@ -164,7 +164,7 @@ impl Switch {
         };
         if let Some(what) = bypass {
             return Some(format!(
-                "its Open vSwitch {what}, which may bypass the valve; switch that off and restart Open vSwitch, or use a BMC"
+                "its Open vSwitch {what}, which may bypass the valve; disable that and restart Open vSwitch, or use a BMC"
             ));
         }
         let odd_port = self.ports.values().find_map(|port| match port.interfaces.all() {

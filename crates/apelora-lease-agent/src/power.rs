@@ -45,7 +45,7 @@ pub fn end_boot(paths: &Paths, why: &str) -> Result<()> {
     notice::announce(paths, &format!("This host {action} at once, because {why}."));
     save_logs(paths);
     reboot(command).map_err(|error| {
-        format!("Cannot restart this host: {error}. Switch it off, because its instances may run twice.")
+        format!("Cannot restart this host: {error}. Power it off, because its instances may run twice.")
     })
 }
 

@@ -61,7 +61,7 @@ impl Layout {
             });
             if peer.addresses.is_empty() && !(is_down && is_armed) {
                 return Err(
-                    fault.unwrap_or_else(|| format!("it has no route to {}; look at its links", peer.name))
+                    fault.unwrap_or_else(|| format!("it has no route to {}; check its links", peer.name))
                 );
             }
         }

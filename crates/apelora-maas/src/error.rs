@@ -83,7 +83,7 @@ impl MaasError {
 fn hint(error: &HttpError) -> &'static str {
     match error {
         HttpError::Deadline { sent: true, .. } => {
-            "; MAAS, its rack controller or the BMC is too slow for switching the server off through MAAS"
+            "; MAAS, its rack controller or the BMC is too slow for powering off the server through MAAS"
         }
         HttpError::NotSent(_) | HttpError::MaybeSent { .. } | HttpError::Deadline { .. } => {
             "; if MAAS runs on this cluster, it may have failed together with the server"
@@ -97,7 +97,7 @@ fn status_remedy(status: u16) -> &'static str {
         409 | 429 => "it is busy",
         500 => "it could not ask the BMC; check the machine's power settings in MAAS",
         502..=504 => {
-            "no rack controller reaches the BMC, or the BMC does not answer; look at the controllers in MAAS"
+            "no rack controller reaches the BMC, or the BMC does not answer; check the controllers in MAAS"
         }
         _ => "check the address and the version of MAAS",
     }

@@ -53,7 +53,7 @@ pub enum Unusable {
     PowerType(String),
     /// The machine is locked in MAAS.
     #[error(
-        "it is locked in MAAS, which therefore refuses to switch it off: unlock it there, or put the BMC itself into the map"
+        "it is locked in MAAS, which therefore refuses to power it off: unlock it there, or put the BMC itself into the map"
     )]
     Locked,
     /// The system id belongs to a MAAS device, a rack or region controller, or a DPU.

@@ -193,8 +193,8 @@ impl fmt::Display for Denial {
             Self::BadField(problem) => problem.fmt(f),
             Self::SystemOnly(name) => write!(
                 f,
-                "Maintenance type '{name}' can be asserted with system scope only: it keeps the server from being switched \
-                 off when it fails, which is decided for the whole cluster. Ask an operator to assert it"
+                "Maintenance type '{name}' can be asserted with system scope only: it keeps the server from being \
+                 powered off when it fails, which is decided for the whole cluster. Ask an operator to assert it"
             ),
             Self::BadText { field, problem: TextProblem::LongerThan(limit) } => {
                 write!(f, "The maintenance {field} is too long: at most {limit} bytes are stored. Shorten it")

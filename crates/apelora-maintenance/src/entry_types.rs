@@ -68,7 +68,7 @@ pub const TYPES: &[EntryType] = &[
         reserved: false,
         locks_power: false,
         system_only: false,
-        summary: "a hardware problem that a person asserted",
+        summary: "a hardware problem that a user asserted",
     },
     EntryType {
         name: OPERATOR_HOLD,
@@ -82,7 +82,7 @@ pub const TYPES: &[EntryType] = &[
         reserved: false,
         locks_power: true,
         system_only: true,
-        summary: "somebody is working on the server: Apelora does not switch it off",
+        summary: "somebody is working on the server: Apelora does not power it off",
     },
     EntryType {
         name: LEGAL_HOLD,

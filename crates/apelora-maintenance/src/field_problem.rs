@@ -22,7 +22,7 @@ pub enum FieldProblem {
     #[error("A legal_hold needs a reference. Give the number of the case as its reference")]
     LegalHoldWithoutReference,
     /// A legal hold has a planned end.
-    #[error("A legal_hold has no until: it lasts until a person releases it. Leave until out")]
+    #[error("A legal_hold has no until: it lasts until a user releases it. Leave until out")]
     LegalHoldWithEnd,
     /// An entry that is no window has a start.
     #[error(

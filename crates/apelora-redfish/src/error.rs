@@ -54,8 +54,8 @@ pub enum RedfishError {
     },
     /// The body is compressed, although the request forbids that.
     #[error(
-        "the BMC's answer for {path} is compressed (such as gzip), although the request forbids that: switch \
-         compression off on the BMC or the proxy in front of it, or use IPMI"
+        "the BMC's answer for {path} is compressed (such as gzip), although the request forbids that: disable \
+         compression on the BMC or the proxy in front of it, or use IPMI"
     )]
     Compressed {
         /// The requested path.

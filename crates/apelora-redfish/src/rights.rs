@@ -103,7 +103,7 @@ impl RightsSearch<'_> {
         }
         let id = account["RoleId"].as_str().ok_or("the account has no RoleId")?;
         let name = self.connection.quote(id);
-        let denied = format!("the account has the role {name}, which may not switch the server off");
+        let denied = format!("the account has the role {name}, which may not power off the server");
         match id {
             "Administrator" | "Operator" => return Ok(Finding::Allowed),
             "ReadOnly" | "NoAccess" => return Ok(Finding::Denied(denied)),

@@ -111,7 +111,7 @@ pub fn is_kept(answers: &BTreeMap<String, Result<(), Refusal>>, needed: usize) -
         return Ok(true);
     }
     Err(Refusal::Final(format!(
-        "nothing was changed, because it needs a majority of the workers' hosts that stay: {needed} of {total}.{} Bring \
+        "nothing was changed, because it needs a quorum of the workers' hosts that stay: {needed} of {total}.{} Bring \
          them back, or remove those that are lost with `apelora host remove`",
         causes.concat()
     )))

@@ -111,7 +111,7 @@ pub fn with_edits(items: &Items, edits: &Edits) -> Items {
 /// A part has changed since the version on which a change was made.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{key} was changed meanwhile, in version {changed}. Nothing was overwritten: look at it, and repeat the command"
+    "{key} was changed meanwhile, in version {changed}. Nothing was overwritten: check it, and repeat the command"
 )]
 pub struct Conflict {
     key: Key,

@@ -347,7 +347,7 @@ fn add_details(row: &mut CheckRow, target: &Target, details: SessionDetails, now
     row.health = row.power.and(details.health);
     if let Some(health) = row.health.filter(|health| *health > Health::Ok) {
         row.advice.push(format!(
-            "the BMC reports the health {}: look at its event log. Restarts choose this server last",
+            "the BMC reports the health {}: check its event log. Restarts choose this server last",
             health.redfish_name()
         ));
     }

@@ -80,7 +80,7 @@ impl MapFile {
         };
         let invalid = |err: String| {
             let path = path.display();
-            LoadedMap::invalid(format!("the BMC map {path}: {err}; nothing is switched off until then"))
+            LoadedMap::invalid(format!("the BMC map {path}: {err}; nothing is powered off until then"))
         };
         let mut cache = self.cache.lock().await;
         let content = match cache.read(path, Instant::now() + READ_TIMEOUT).await {
@@ -106,8 +106,8 @@ impl MapFile {
 fn world_writable_warning(path: &Path) -> String {
     let path = path.display();
     format!(
-        "every user of this host may change the BMC map {path}, and with it which servers are switched off: \
-         chmod o-w {path}"
+        "every user of this host may change the BMC map {path}, and with it which servers are powered off: chmod o-w \
+         {path}"
     )
 }
 
@@ -170,7 +170,7 @@ mod tests {
         assert_eq!(loaded.state, MapState::Invalid, "{expected}");
         let problem = loaded.problem.unwrap();
         assert!(problem.contains(expected) && problem.contains(&path.display().to_string()), "{problem}");
-        assert!(problem.ends_with("nothing is switched off until then"), "{problem}");
+        assert!(problem.ends_with("nothing is powered off until then"), "{problem}");
     }
 
     #[tokio::test]

@@ -203,7 +203,7 @@ impl ClusterTrust {
                     path = %path.display(),
                     %error,
                     "the cluster's certificate cannot be stored, so a restarted worker may not know a renewed one; \
-                     let the worker write to this folder"
+                     let the worker write to this directory"
                 );
             }
         }

@@ -128,7 +128,7 @@ impl Metrics {
                 "Time from a power-off request to the proof that it worked",
                 Histogram::new(OFF_BUCKETS),
             ),
-            refusals: register(r, "fence_refusals", "Audited refusals to switch a member off, by reason"),
+            refusals: register(r, "fence_refusals", "Audited refusals to fence a member, by reason"),
             proofs: register(r, "fence_proofs", "Stored proofs that a member is off, by kind"),
             withdrawn: register(
                 r,
@@ -185,7 +185,7 @@ impl Metrics {
             restart_seconds: register_seconds(
                 r,
                 "recovery_restart_duration",
-                "Time from the proof that a member is off until an instance of it runs elsewhere",
+                "Time from the proof that a member is off until an instance of it runs on another server",
                 Histogram::new(RESTART_BUCKETS),
             ),
             labels: Mutex::default(),

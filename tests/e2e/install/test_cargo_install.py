@@ -56,4 +56,4 @@ def test_the_pages_the_manual_and_their_files_are_served(demo: Demo) -> None:
 
 def test_a_broken_server_is_switched_off(demo: Demo) -> None:
     demo.play("break", "s3")
-    shows(demo, "s3 is off")
+    shows(demo, "s3 is fenced")

@@ -358,7 +358,7 @@ class AddMaintenance(ChangeMaintenance):
         yield times.Period(args.wanted.starts_at, args.wanted.until).in_local_time()
         if args.wanted.is_window:
             yield (
-                "A window ends by itself, even during work. Where Ironic manages the node, it then switches the server "
+                "A window ends by itself, even during work. Where Ironic manages the node, it then powers the server "
                 "on again. For work on hardware, also add a power_lock."
             )
         if not args.ref and args.type not in (outcome.POWER_LOCK, LEGAL_HOLD):
@@ -370,7 +370,7 @@ class AddMaintenance(ChangeMaintenance):
             app: Any = self.app
             for node, work in selection.busy(nodes, app.client_manager.baremetal):
                 yield (
-                    f"Warning: Ironic is at work on {node} ({work}), and may still switch the server on or reset it. "
+                    f"Warning: Ironic is at work on {node} ({work}), and may still power on the server or reset it. "
                     "Wait for that to end before you touch the server."
                 )
 

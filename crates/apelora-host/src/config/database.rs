@@ -13,8 +13,8 @@ settings! {
     struct DatabaseSettings {
         /// The database: sqlite://PATH, postgresql://USER:PASSWORD@HOST/NAME or mysql://USER:PASSWORD@HOST/NAME
         database_url: DatabaseUrl = Default("sqlite://apelora.db"), "URL", database_url, WithoutPassword;
-        /// Name of this service, stored in the `conductor` fields of nodes and history. A worker never
-        /// switches off the member with this name (default: the host's name; at most 255 characters)
+        /// Name of this service, stored in the `conductor` fields of nodes and history. A worker never powers off the
+        /// member with this name (default: the host's name; at most 255 characters)
         host: Option<String> = Example("apelora1"), "NAME", host;
     }
 }

@@ -37,7 +37,7 @@ impl Filter {
                 needs_level = true;
                 this.warnings.push(match wanted {
                     None if !has_level => unknown_level(part),
-                    _ => format!("'{part}' is no level, and no part of the program such as apelora_store"),
+                    _ => format!("'{part}' is no level, and no module such as apelora_store"),
                 });
             }
             match wanted {

@@ -114,6 +114,11 @@ pub fn setting(name: &str) -> Result<&'static SettingSpec, UsageError> {
     })
 }
 
+/// The keys of all settings.
+pub fn setting_names() -> impl Iterator<Item = &'static str> {
+    SETTINGS.iter().map(|setting| setting.name)
+}
+
 /// The names of the settings whose values are files.
 pub(crate) fn file_settings() -> impl Iterator<Item = &'static str> {
     SETTINGS.iter().filter(|setting| setting.placeholder == "FILE").map(|setting| setting.name)

@@ -69,7 +69,7 @@ impl RawValues {
             let problem = if text.trim_start_matches(['*', ':']).parse::<u16>().is_ok() {
                 "does not say whether this host alone (127.0.0.1) or every host (0.0.0.0) may connect"
             } else if text.starts_with("https://") {
-                "is a URL, and https:// does not switch TLS on"
+                "is a URL, and https:// does not enable TLS"
             } else {
                 "is not an address and a port"
             };

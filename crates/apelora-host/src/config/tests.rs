@@ -314,7 +314,7 @@ fn what_is_ambiguous_is_refused_with_its_cause() {
         ("log = info # 2023–2024", "line 1, character 7: "),
         ("APELORA_LOG = 'info'", "did you mean log?"),
         ("listen = 6385", "does not say whether this host alone"),
-        ("listen = 'https://127.0.0.1:1'", "does not switch TLS on"),
+        ("listen = 'https://127.0.0.1:1'", "does not enable TLS"),
         ("keystone_cache_secs = '2h'", "'2h' is out of range; give a whole number from 0 to 3600 seconds"),
         ("keystone_cache_secs = 'soon'", "'soon' is not understood"),
         ("machine_accounts = [1]", "put each item in quotes"),

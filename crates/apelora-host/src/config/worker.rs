@@ -22,12 +22,12 @@ settings! {
         /// Address and port for the worker's metrics and health checks, served without authentication. Port 0
         /// picks a free port
         worker_listen: SocketAddr = Default("127.0.0.1:9642"), "ADDRESS:PORT", RawValues::address;
-        /// Seconds for which a member must be Offline without interruption before it is switched off (20 to 3600)
+        /// Seconds for which a member must be Offline without interruption before it is powered off (20 to 3600)
         bmc_fence_after_secs: u32 = Default("30"), "SECONDS", number(SHORTEST_FENCE_AFTER..=3_600);
-        /// Longest boot time of a server in seconds. A server whose power came back by itself is not switched off before
+        /// Longest boot time of a server in seconds. A server whose power came back by itself is not powered off before
         /// that time has passed (60 to 3600)
         bmc_boot_secs: u32 = Default("1200"), "SECONDS", number(60..=3_600);
-        /// If 1, a member is switched off only if it has reported a hardware UUID that matches the BMC map
+        /// If 1, a member is powered off only if it has reported a hardware UUID that matches the BMC map
         bmc_require_verified: bool = Default("0"), "0|1", RawValues::flag;
         /// If 1, the agents recover the replicated database without a host that does not return after a power failure,
         /// whenever that is safe. That host's last commits may then exist only in a backup. If 0, an operator decides
@@ -35,11 +35,11 @@ settings! {
         /// The member, or the instance as PROJECT/NAME, whose failure ends the database. `none` if it is outside
         /// the cluster or fails over by itself. By default, the database server is asked where it runs
         database_runs_on: Option<String> = Example("none"), "NAME", RawValues::optional;
-        /// If 1, the worker decides and audits, but switches nothing off and restarts nothing. Counts only until
-        /// somebody has run `apelora enable` or `apelora disable`. The flag --dry-run always counts
+        /// If 1, the worker decides and audits, but powers nothing off and restarts nothing. Counts only until somebody
+        /// has run `apelora enable` or `apelora disable`. The flag --dry-run always counts
         dry_run: bool = Default("0"), "0|1", RawValues::flag;
-        /// If 1, a member is not switched off while its whole failure domain is Offline. Does not apply to
-        /// domains with only one member
+        /// If 1, a member is not powered off while its whole failure domain is Offline. Does not apply to domains with
+        /// only one member
         failure_domain_rule: bool = Default("0"), "0|1", RawValues::flag;
         /// Roster of the network lease, if it is not /etc/apelora/network-lease.json, which `apelora network-lease
         /// enable` writes. For test labs. While the file does not exist, the network lease is off
@@ -84,7 +84,7 @@ settings! {
 settings! {
     /// Settings for the BMC map and for `lima`, the power provider for test labs.
     struct BmcSettings {
-        /// BMC map (JSON): which members may be switched off, and through which BMC. Without it, nothing is ever switched
+        /// BMC map (JSON): which members may be powered off, and through which BMC. Without it, nothing is ever powered
         /// off
         bmc_map: Option<PathBuf> = Example("/etc/apelora/bmc.json"), "FILE", RawValues::readable_file;
         /// Set to 1 to allow the power provider `lima`, which stops virtual machines on this host, and to let
@@ -101,8 +101,8 @@ settings! {
         /// JSON file that lists the sanlock lockspaces and each member's host ids, and says which members
         /// have a watchdog. If unset, storage leases are not read
         sanlock_hosts: Option<PathBuf> = Example("/etc/apelora/sanlock-hosts.json"), "FILE", RawValues::readable_file;
-        /// If 1, sanlock is told that a switched-off member is dead, so that its instances need not wait for its
-        /// locks to expire. Needs sanlock_hosts
+        /// If 1, sanlock is told that a powered-off member is dead, so that its instances need not wait for its locks
+        /// to expire. Needs sanlock_hosts
         sanlock_takeover: bool = Default("0"), "0|1", RawValues::flag;
     }
 }

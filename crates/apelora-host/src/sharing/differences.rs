@@ -49,9 +49,9 @@ fn network_lease_step(roster: &str) -> Option<String> {
     let names = Vec::from_iter(roster.members.iter().map(|member| member.name.as_str())).join(", ");
     Some(match roster.phase {
         Phase::Trial => format!("tries the network lease with {names}"),
-        Phase::On => format!("switches the network lease on for {names}"),
+        Phase::On => format!("enables the network lease for {names}"),
         Phase::Releasing => format!("asks {names} to release their network leases"),
-        Phase::Off => "switches the network lease off".to_owned(),
+        Phase::Off => "disables the network lease".to_owned(),
     })
 }
 
@@ -122,7 +122,7 @@ mod tests {
         let describe = |text| {
             describe(&Installation::new(&Vec::new()), &Items::new(), &[(Key::NetworkLease, text)].into())
         };
-        assert_eq!(describe(roster.to_string()), ["switches the network lease on for s1, s2, s3"]);
+        assert_eq!(describe(roster.to_string()), ["enables the network lease for s1, s2, s3"]);
         assert_eq!(describe(key), ["adds the roster of the network lease"]);
     }
 }

@@ -180,9 +180,7 @@ impl<'a> Agents<'a> {
             | Change::Undo(_) => Vec::new(),
         };
         if self.joined.workers().all(|(name, _)| leaving.contains(&name)) {
-            return Err(CommandError::escaped(
-                "no host with a worker would stay, so the majority would be lost",
-            ));
+            return Err(CommandError::escaped("no host with a worker would stay, so quorum would be lost"));
         }
         self.ask(&Request::Change { base: self.joined.version.number, change, is_trial }, &leaving, LONG)
     }

@@ -56,7 +56,7 @@ pub(super) fn check_step(before: Option<&Roster>, after: &Roster) -> Result<(), 
 /// Whether `end` must replace the present roster, because a joining host's agent would take that for an old one.
 pub(super) fn needs_end(present: Option<&Roster>, end: &Roster) -> Result<bool, String> {
     match present {
-        _ if end.phase != Phase::Off => Err("a joining host cannot switch the network lease on".to_owned()),
+        _ if end.phase != Phase::Off => Err("a joining host cannot enable the network lease".to_owned()),
         Some(present) if present.generation >= end.generation => Ok(false),
         Some(present) if present.phase != Phase::Off => Err(
             "this host has a newer roster of the network lease from another installation; run `apelora network-lease disable` \

@@ -142,7 +142,7 @@ async fn a_maas_in_trouble() {
             "no complete answer",
             true,
         ),
-        (MaasFault::Slow(Duration::from_secs(60)), "too slow for switching the server off", true),
+        (MaasFault::Slow(Duration::from_secs(60)), "too slow for powering off the server", true),
     ] {
         let mut client = lab.open().await.unwrap();
         lab.maas().set_fault(Some(fault.clone()));

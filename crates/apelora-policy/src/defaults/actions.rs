@@ -71,7 +71,7 @@ pub(super) const ACTIONS: &[BuiltInRule<'static>] = &[
     rule(
         rule_names::NODE_SET_POWER,
         SYSTEM_OR_PROJECT_MEMBER,
-        "Switch a node on or off.",
+        "Power a node on or off.",
         &[("PUT", "/nodes/{node_ident}/states/power")],
     )
     .with_deprecated(DEPRECATED_ADMIN),

@@ -31,21 +31,21 @@ pub(super) const CLUSTER: &[BuiltInRule<'static>] = &[
     rule(
         rule_names::MEMBER_CONFIRM_OFF,
         SYSTEM_ADMIN,
-        "Confirm that a member is off. Its instances then start elsewhere.",
+        "Confirm that a member is off. Its instances then start on other servers.",
         &[("POST", "/apelora/v1/members/{member}/confirm-off")],
     )
     .with_deprecated(DEPRECATED_ADMIN),
     rule(
         rule_names::MEMBER_TRUST,
         SYSTEM_ADMIN,
-        "Trust a member's BMC again. The member may then be switched off.",
+        "Trust a member's BMC again. The member may then be powered off.",
         &[("POST", "/apelora/v1/members/{member}/trust")],
     )
     .with_deprecated(DEPRECATED_ADMIN),
     rule(
         rule_names::MEMBER_END_BOOT,
         SYSTEM_ADMIN,
-        "Confirm that a member hangs and is not booting. It may then be switched off.",
+        "Confirm that a member hangs and is not booting. It may then be powered off.",
         &[("POST", "/apelora/v1/members/{member}/end-boot")],
     )
     .with_deprecated(DEPRECATED_ADMIN),
@@ -59,21 +59,21 @@ pub(super) const CLUSTER: &[BuiltInRule<'static>] = &[
     rule(
         rule_names::MEMBER_SHUTDOWN_LOCK,
         SYSTEM_ADMIN,
-        "Announce that a member shuts down. It is not switched off until it has had time to boot.",
+        "Announce that a member shuts down. It is not powered off until it has had time to boot.",
         &[("POST", "/apelora/v1/members/{member}/shutdown-lock")],
     )
     .with_deprecated(DEPRECATED_ADMIN),
     rule(
         rule_names::CLUSTER_ENABLE,
         SYSTEM_ADMIN,
-        "Enable protection. Failed members are then switched off, and their instances restarted.",
+        "Enable HA. Failed members are then fenced, and their instances restarted.",
         &[("POST", "/apelora/v1/enable")],
     )
     .with_deprecated(DEPRECATED_ADMIN),
     rule(
         rule_names::CLUSTER_DISABLE,
         SYSTEM_ADMIN,
-        "Disable protection. No member is then switched off, and no instance restarted.",
+        "Disable HA. No member is then powered off, and no instance restarted.",
         &[("POST", "/apelora/v1/disable")],
     )
     .with_deprecated(DEPRECATED_ADMIN),
@@ -94,28 +94,28 @@ pub(super) const CLUSTER: &[BuiltInRule<'static>] = &[
     rule(
         rule_names::TARGET_GET,
         SYSTEM_ADMIN,
-        "See the targets of messages: their names, hosts and states.",
+        "See the notification targets: their names, hosts and states.",
         &[("GET", "/apelora/v1/targets")],
     )
     .with_deprecated(DEPRECATED_ADMIN),
     rule(
         rule_names::TARGET_ADD,
         SYSTEM_ADMIN,
-        "Add a target of messages. The server then connects to its address.",
+        "Add a notification target. The server then connects to its address.",
         &[("POST", "/apelora/v1/targets")],
     )
     .with_deprecated(DEPRECATED_ADMIN),
     rule(
         rule_names::TARGET_REMOVE,
         SYSTEM_ADMIN,
-        "Remove a target of messages.",
+        "Remove a notification target.",
         &[("DELETE", "/apelora/v1/targets/{target}")],
     )
     .with_deprecated(DEPRECATED_ADMIN),
     rule(
         rule_names::TARGET_TEST,
         SYSTEM_ADMIN,
-        "Send a test message to a target.",
+        "Send a test notification to a target.",
         &[("POST", "/apelora/v1/targets/{target}/test")],
     )
     .with_deprecated(DEPRECATED_ADMIN),

@@ -165,5 +165,5 @@ pub(super) const NODES: &[BuiltInRule<'static>] = &[
         "Say which node a node is a part of.",
         PATCH_NODE,
     ),
-    rule("baremetal:node:update:disable_power_off", SYSTEM_ADMIN, "Forbid switching a node off.", PATCH_NODE),
+    rule("baremetal:node:update:disable_power_off", SYSTEM_ADMIN, "Forbid powering off a node.", PATCH_NODE),
 ];

@@ -75,17 +75,17 @@ pub(super) async fn run(
 /// Says what a new value of the switch means for this worker.
 fn log_switch(mode: OwnMode, enabled: Option<bool>) {
     match (enabled, mode) {
-        (Some(true), OwnMode::Act) => info!("protection is enabled"),
+        (Some(true), OwnMode::Act) => info!("HA is enabled"),
         (Some(true), OwnMode::DryRun) => {
-            info!("protection is enabled: `apelora enable` overrides this worker's setting dry_run = 1");
+            info!("HA is enabled: `apelora enable` overrides this worker's setting dry_run = 1");
         }
         (Some(true), OwnMode::NeverAct) => {
-            warn!("protection is enabled, but this worker runs with --dry-run and never acts");
+            warn!("HA is enabled, but this worker runs with --dry-run and never acts");
         }
         (Some(false), OwnMode::Act) => warn!(
-            "protection is disabled: `apelora disable` overrides this worker's setting dry_run = 0, until `apelora enable`"
+            "HA is disabled: `apelora disable` overrides this worker's setting dry_run = 0, until `apelora enable`"
         ),
-        (Some(false), _) => warn!("protection is disabled until `apelora enable`"),
+        (Some(false), _) => warn!("HA is disabled until `apelora enable`"),
         (None, _) => {
             warn!("the database has lost `apelora enable` and `disable`: the setting dry_run counts again");
         }

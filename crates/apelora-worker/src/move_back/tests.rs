@@ -323,7 +323,7 @@ async fn a_restricted_certificate_is_enough_and_an_unreadable_instance_affects_o
 async fn a_member_that_does_not_show_a_reboot_is_refused() {
     let mut lab = MoveBackLab::new(&[instance("a")]).await;
     for (uptime, expected) in [
-        (ReportedUptime::Fixed(Duration::from_secs(9000)), "was proven off 600 s ago"),
+        (ReportedUptime::Fixed(Duration::from_secs(9000)), "was fenced 600 s ago"),
         (ReportedUptime::Fixed(Duration::ZERO), "does not report its uptime"),
         (ReportedUptime::Missing, "does not report its uptime"),
     ] {

@@ -8,7 +8,7 @@ fn a_notice_is_a_sentence_that_names_the_member_and_the_remedy() {
         reason: ReasonCode::NeverOff,
     };
     let text = ended.to_string();
-    assert!(text.contains("s3") && text.contains("confirm it by hand"), "{text}");
+    assert!(text.contains("s3") && text.contains("confirm it manually"), "{text}");
     let refused = Notice::PowerOffRefused {
         member: "s2".into(),
         reasons: vec![ReasonCode::NotMinority, ReasonCode::LeaseTooShort],
@@ -16,7 +16,7 @@ fn a_notice_is_a_sentence_that_names_the_member_and_the_remedy() {
     };
     assert_eq!(
         refused.to_string(),
-        "s2 is not switched off: Half of them. All reasons: not_minority, lease_too_short."
+        "s2 is not powered off: Half of them. All reasons: not_minority, lease_too_short."
     );
 }
 

@@ -36,7 +36,7 @@ impl fmt::Display for Notice {
             Self::Elected { epoch, own_host } => {
                 write!(f, "This worker leads (epoch {}); ", epoch.0)?;
                 match own_host {
-                    Some(host) => write!(f, "it runs on {host}, which it will not switch off."),
+                    Some(host) => write!(f, "it runs on {host}, which it will not power off."),
                     None => f.write_str("it runs on no member of the cluster."),
                 }
             }
@@ -51,12 +51,13 @@ impl fmt::Display for Notice {
             }
             Self::GraceStarted { member, grace_period } => write!(
                 f,
-                "The cluster reports {member} as Offline; if it stays Offline for {} s, it may be switched off. After an \
-                 outage of the whole cluster, it can get more time. A new leader may count time that has already passed.",
+                "The cluster reports {member} as Offline; if it stays Offline for {} s, it may be powered off. After \
+                 an outage of the whole cluster, it can get more time. A new leader may count time that has already \
+                 passed.",
                 grace_period.as_secs()
             ),
             Self::PowerOffRefused { member, reasons, sentence } => {
-                write!(f, "{member} is not switched off: {sentence}")?;
+                write!(f, "{member} is not powered off: {sentence}")?;
                 if reasons.len() > 1 {
                     let names: Vec<_> = reasons.iter().map(|r| r.as_str()).collect();
                     write!(f, " All reasons: {}.", names.join(", "))?;
@@ -66,12 +67,12 @@ impl fmt::Display for Notice {
             Self::IntentStored { member, record: RecordId(record) } => {
                 write!(
                     f,
-                    "All guards allow it: the decision to switch {member} off is stored (record {record})."
+                    "All guards allow it: the decision to power off {member} is stored (record {record})."
                 )
             }
             Self::PowerOffAdopted { member, record: RecordId(record) } => write!(
                 f,
-                "Another leader began to switch {member} off: its power is read, and nothing is sent (record {record})."
+                "Another leader began to power off {member}: its power is read, and nothing is sent (record {record})."
             ),
             Self::PermitStored { member } => write!(f, "The power-off of {member} is permitted."),
             Self::PowerOffSent { member, answer } => match answer {
@@ -104,19 +105,20 @@ impl fmt::Display for Notice {
                 Some(Health::Ok) => write!(f, "{member}'s BMC reports the health OK again."),
                 Some(health) => write!(
                     f,
-                    "{member}'s BMC reports the health {}: look at its event log. Restarts choose {member} last.",
+                    "{member}'s BMC reports the health {}: check its event log. Restarts choose {member} last.",
                     health.redfish_name()
                 ),
             },
             Self::Fenced { member, kind: Some(kind) } if !kind.rules().stops_everything => write!(
                 f,
-                "{member} is cut off by {}: the instances that this stops may start elsewhere.",
+                "{member} is fenced by {}, and may still have power: the instances that this stops may start on other \
+                 servers.",
                 ProofText::of(*kind).source
             ),
             Self::Fenced { member, kind } => {
                 let source =
                     kind.map(|kind| format!(" by {}", ProofText::of(kind).source)).unwrap_or_default();
-                write!(f, "{member} is proven off{source}: its instances may start elsewhere.")
+                write!(f, "{member} is fenced{source}: its instances may start on other servers.")
             }
             Self::PowerOffEnded { member, outcome: RecordOutcome::Success, reason } => {
                 write!(f, "The power-off of {member} succeeded. {}", reason.sentence())
@@ -130,7 +132,8 @@ impl fmt::Display for Notice {
             ),
             Self::BarIntentStored { member, boot, record: RecordId(record) } => write!(
                 f,
-                "No BMC switches {member} off, and all guards allow a bar: the decision to bar its boot {boot} is stored (record {record})."
+                "No BMC can power off {member}, and all guards allow a bar: the decision to bar its boot {boot} is \
+                 stored (record {record})."
             ),
             Self::BarAdopted { member, record: RecordId(record) } => write!(
                 f,
@@ -165,10 +168,10 @@ impl fmt::Display for Notice {
                 f,
                 "The agents of the network lease cannot be asked, so it proves nothing: {problem}. See that this worker may send UDP to the members."
             ),
-            Self::Returned { member } => write!(f, "{member} is back: it no longer counts as proven off."),
+            Self::Returned { member } => write!(f, "{member} is back: it is no longer fenced."),
             Self::ProofLapsed { member } => write!(
                 f,
-                "{member} must be proven off again: no heartbeat shows whether it ran before this worker led. Its node stays out of service."
+                "{member} must be fenced again: no heartbeat shows whether it ran before this worker led. Its node stays out of service."
             ),
             Self::ProofWithdrawn { member, reason: Some(reason @ ReasonCode::AnotherFellSilent) } => write!(
                 f,
@@ -181,14 +184,14 @@ impl fmt::Display for Notice {
                 "{member} has booted: its proof no longer counts, and instances that were not moved yet start there."
             ),
             Self::ProofWithdrawn { member, reason: Some(reason @ ReasonCode::OutlivedLease) } => {
-                write!(f, "{member} no longer counts as cut off. {}", reason.sentence())
+                write!(f, "{member} is no longer fenced by its network lease. {}", reason.sentence())
             }
             Self::ProofWithdrawn { member, .. } => write!(
                 f,
-                "{member} was switched on again: it no longer counts as proven off, and instances that were not moved yet start there."
+                "{member} was powered on again: it is no longer fenced, and instances that were not moved yet start there."
             ),
             Self::MapInvalid { problem } => {
-                write!(f, "The BMC map is invalid, so nothing is switched off: {problem}.")
+                write!(f, "The BMC map is invalid, so nothing is powered off: {problem}.")
             }
             Self::MapValid { members } => {
                 write!(f, "The BMC map is valid and names {}.", pluralize(*members, "member"))
@@ -239,7 +242,7 @@ impl fmt::Display for Notice {
             }
             Self::Recovered { member, restarted, moved, stayed, gave_up } => {
                 let restarted = pluralize(*restarted, "instance");
-                write!(f, "The recovery of {member} is complete: {restarted} restarted elsewhere")?;
+                write!(f, "The failover of {member} is complete: {restarted} restarted on other servers")?;
                 let others = [(moved, "moved and not started"), (stayed, "stay"), (gave_up, "given up")];
                 for (count, label) in others.into_iter().filter(|(count, _)| **count > 0) {
                     write!(f, ", {count} {label}")?;
@@ -248,7 +251,8 @@ impl fmt::Display for Notice {
             }
             Self::MayRunTwice { member, instances, reason } => write!(
                 f,
-                "DANGER: {member} is back, and {reason}: it may still run instances that were started elsewhere, which destroys their data. Check it now, and stop its copies of these instances: {}.",
+                "DANGER: {member} is back, and {reason}: it may still run instances that were started on other \
+                 servers, which destroys their data. Check it now, and stop its copies of these instances: {}.",
                 instances.join(", ")
             ),
         }

@@ -49,7 +49,7 @@ impl Providers {
         let first = describe(&target.entry);
         // `may_work` says that the first provider is worth another attempt if the second one fails.
         let (reason, may_work) = if target.mode == SessionMode::SecondFirst && !avoids_second {
-            (format!("{first} did not switch the server off"), true)
+            (format!("{first} did not power off the server"), true)
         } else if slow_at.is_some() {
             (format!("{first} was too slow a short while ago"), true)
         } else {

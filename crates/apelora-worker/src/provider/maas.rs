@@ -189,20 +189,19 @@ pub(crate) const fn explain(reason: ReasonCode) -> Option<(&'static str, &'stati
             "Correct the machine's power settings in MAAS, until MAAS itself shows the right power state.",
         ),
         ReasonCode::ResetNotOffered => (
-            "The machine cannot be switched off through MAAS.",
+            "The machine cannot be powered off through MAAS.",
             "Fix the reported problem in MAAS, or put the BMC itself into the map.",
         ),
-        ReasonCode::HttpStatus => (
-            "MAAS answered with an error.",
-            "Look at the rack controllers and at the machine's events in MAAS.",
-        ),
+        ReasonCode::HttpStatus => {
+            ("MAAS answered with an error.", "Check the rack controllers and the machine's events in MAAS.")
+        }
         ReasonCode::Redirect | ReasonCode::BadJson | ReasonCode::Protocol | ReasonCode::BodyTooLarge => (
             "The address does not answer like a MAAS server.",
             "Name the host and the port of MAAS's own HTTPS in `address`, usually 5443.",
         ),
         ReasonCode::Deadline => (
             "MAAS did not answer in time.",
-            "Look at the load of MAAS and at the network from its rack controller to the BMC: a reading may take 35 s.",
+            "Check the load of MAAS and the network from its rack controller to the BMC: a reading may take 35 s.",
         ),
         ReasonCode::TlsExpired
         | ReasonCode::TlsNotYetValid

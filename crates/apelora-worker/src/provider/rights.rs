@@ -24,7 +24,7 @@ const REFUSED_LIFETIME: Duration = Duration::from_hours(6);
 #[serde(rename_all = "snake_case")]
 pub enum Unverified {
     /// The account may switch the server off.
-    #[strum(serialize = "right to switch off not verified")]
+    #[strum(serialize = "right to power off not verified")]
     Role,
     /// The BMC allows a forced power-off.
     #[strum(serialize = "ForceOff not verified")]

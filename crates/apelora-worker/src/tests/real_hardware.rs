@@ -103,7 +103,7 @@ impl Hardware {
             .unwrap_or_else(|| {
                 panic!("no member with the provider {provider} has the UUID {power_off_uuid}")
             });
-        println!("{name} ({power_off_uuid}) is switched off");
+        println!("{name} ({power_off_uuid}) is powered off");
         let map = map_of([("s1", entry.clone())]);
         let poll_interval = self.poll_interval;
         let ended = fence_in_real_time(&self.providers(), &map, poll_interval).await;

@@ -11,7 +11,7 @@ async fn every_mapped_bmc_could_be_used() {
 
 /// Really switches off the server whose UUID is given in `APELORA_REAL_BMC_OFF`.
 #[tokio::test]
-#[ignore = "needs real hardware, of which one server may be switched off: scripts/suites/real-bmc"]
+#[ignore = "needs real hardware, of which one server may be powered off: scripts/suites/real-bmc"]
 async fn the_server_whose_uuid_is_repeated_is_switched_off() {
     Hardware::from_env().switch_off("ipmi").await;
 }

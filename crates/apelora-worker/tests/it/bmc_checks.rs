@@ -131,7 +131,7 @@ async fn crash_and_expect_refusal(
     // The cluster reveals this fault before the BMC is read.
     let expected = if member == "wrong-uuid" { ReasonCode::HardwareMismatch } else { expected };
     if expected == ReasonCode::HardwareMismatch {
-        worker.wait_for("it is not switched off", is_notice("refused")).await;
+        worker.wait_for("it is not powered off", is_notice("refused")).await;
     } else {
         worker.wait_for("its failure is judged", is_notice("intent")).await;
         pace.set(4);
@@ -191,7 +191,7 @@ async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clea
     let refusal = worker
         .wait_for("the refusal", |notice| matches!(notice, Notice::PowerOffRefused { reasons, .. } if reasons.contains(&ReasonCode::Distrusted)))
         .await;
-    assert!(refusal.to_string().starts_with("s3 is not switched off: "), "{refusal}");
+    assert!(refusal.to_string().starts_with("s3 is not powered off: "), "{refusal}");
     let last = harness.audit_outcomes("s3", POWER_OFF).await.pop();
     assert_eq!(last, Some(("refused".into(), "distrusted".into())));
     tokio::time::sleep(std::time::Duration::from_secs(150)).await;

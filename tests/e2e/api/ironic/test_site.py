@@ -129,7 +129,7 @@ def nothing_is_red():
     says(apelora(BEN, "status"), "1 node is out of service, for 2 holds")
     text = page(BEN, "/ui/")
     says(text, "<title>Holds", "NET-7")
-    equal([word for word in ("You are needed", "protected", "Instances") if word in text], [])
+    equal([word for word in ("Action required", "protected", "Instances") if word in text], [])
     metrics = page(ANNA, "/metrics")
     says(metrics, "apelora_cluster_exists 0")
     equal("apelora_cluster_needs_person 1" in metrics, False)
@@ -146,7 +146,7 @@ def rack_window():
     equal([is_held(node) for node in RACK], [False] * 3)
     holds(ANNA, "move --ref CHG-12 --from now --until 40s")
     eventually(lambda: is_held(RACK[0]), 60, "the window to start")
-    told("soon", "CHG-12", ANNA, "Ironic then switches on")
+    told("soon", "CHG-12", ANNA, "Ironic then powers on")
     eventually(lambda: not any(map(is_held, RACK)), 120, "the windows to end")
 
 
@@ -190,7 +190,7 @@ def program():
 
 
 def stop():
-    equal([text for text in SITE.messages if "You are needed" in text], [])
+    equal([text for text in SITE.messages if "Action required" in text], [])
     equal(SITE.server.stop(), 0, "exit code after SIGTERM")
     equal(SITE.server.is_healthy(), False)
     counts = LAB.database.rows(

@@ -47,7 +47,8 @@ def unmanaged_nic(site: Site) -> None:
         incus("incus config device add nic-dongle key usb vendorid=1234")
         site.worker()
         headline, command = advised("eth0 on br0. First add br0 on m2,")
-        equal(headline, "2 of 3 servers are protected. 0 of 2 running instances would restart after a failure.")
+        outlook = "0 of 2 running instances would restart after a failure."
+    equal(headline, f"2 of 3 servers are protected. {outlook} Action required, but not urgent.")
         equal(command, None)
         advised("other local devices: nic-dongle")
 
@@ -56,7 +57,7 @@ def unmanaged_nic(site: Site) -> None:
         _, command = advised("Every server has br0. Allow the move with")
         equal(command, "incus profile set default cluster.evacuate=migrate")
         incus(command)
-        green = "3 of 3 servers are protected. Nothing is needed from you."
+        green = "3 of 3 servers are protected. No action required."
         eventually(lambda: site.get("/apelora/v1/status")["headline"] == green, NOTICED, "the verdict is green")
 
         site.broken()

@@ -140,7 +140,7 @@ def flapping(site):
             time.sleep(15)
             equal(calls(), [], "the calls before the third failure")
             cluster.script("cut", "m3", "all")
-            eventually(lambda: "m3 is silent" in verdict(site)["headline"], LONG, "m3 is silent")
+            eventually(lambda: "m3 is offline" in verdict(site)["headline"], LONG, "m3 is silent")
             cluster.script("heal", "m3")
             eventually(lambda: verdict(site)["servers"][2]["state"] == "healthy", LONG, "m3 is back")
         eventually(calls, 30, "a message")

@@ -33,7 +33,7 @@ def planned_work(site: Site) -> None:
         before = settings(site)
         expect(work(site, "start m1 --reason fans"), 0, "m1 is locked for you")
         expect(
-            work(site, EVACUATE), 0, "m1 is locked", "Running elsewhere: work-web on m2.", "STOPPED on m3: work-stay."
+            work(site, EVACUATE), 0, "m1 is locked", "Running on other servers: work-web on m2.", "STOPPED on m3: work-stay."
         )
         equal((site.runs_elsewhere(web, "m3"), stay.where()), ("m2", []), "where they run during the work")
         equal(settings(site), before, "the settings of the locked member")
@@ -51,7 +51,7 @@ def planned_work(site: Site) -> None:
     done = work(site, f"{EVACUATE} --yes")
     assert "\nDELETED: work-build." in done.stdout, done.stdout
     equal((build.where(), build.listed()), ([], None), str(build))
-    expect(done, 0, "Running elsewhere: work-web on ", "STOPPED on m3: work-stay.")
+    expect(done, 0, "Running on other servers: work-web on ", "STOPPED on m3: work-stay.")
     expect(work(site, "stop m3"), 0, "Its instances are back.")
     equal((web.where(), stay.where()), (["m3"], ["m3"]), "where they run after the work")
     site.power_offs()

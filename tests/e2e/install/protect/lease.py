@@ -66,7 +66,7 @@ def setup_offers_the_lease(lab: Lab) -> None:
         host.type(f"apelora setup --yes --join {tokens(screen)[host.name]}", {})
     first.run(f"apelora notify add ntfy https://{RECEIVER}/lease")
     site.give_each_a_writer()
-    assert "is off" in first.type("apelora network-lease show", {})
+    assert "is disabled" in first.type("apelora network-lease show", {})
     equal([agent_pid(host) for host in lab.members], [0] * 3, "the agents before the lease is switched on")
 
 
@@ -124,7 +124,7 @@ def shows_what_the_runbook_says(host: Host) -> None:
     assert_shows(host.type("cat /run/motd.d/apelora-valve", {}), login)
     for command, phrases in {
         "apelora network-lease show": ["CLOSED", "no answer"],
-        "apelora status": ["This host cannot tell", "may be cut off"],
+        "apelora status": ["has no quorum", "may be isolated"],
         "apelora-galera status": ["no majority"],
     }.items():
         screen = host.type(f"{command} || true", {})
@@ -163,7 +163,7 @@ def two_minutes_without_cables_lose_nothing(lab: Lab) -> None:
     # Nobody led and nothing could be stored, so the record comes from the agents.
     incident = wait(incident_of_all, "the outage is an incident")[0]
     print(f"# {incident['sentence']}")
-    assert "m1, m2 and m3 had closed valves" in incident["sentence"], incident
+    assert "m1, m2 and m3 were isolated" in incident["sentence"], incident
     assert incident["longest_downtime_secs"] >= back_at - closed_at, incident
 
 
@@ -429,7 +429,7 @@ def the_key_stays_private(lab: Lab) -> None:
 def switching_it_off_removes_all_valves(lab: Lab) -> None:
     site = Site.whole(lab)
     with site.unharmed(site.servers):
-        assert "The network lease is off." in lab.members[2].type("apelora network-lease disable", YES)
+        assert "The network lease is disabled." in lab.members[2].type("apelora network-lease disable", YES)
         equal([has_valve(host) for host in lab.members], [False] * 3, "the kernels' valves")
         for host in lab.members:
             wait(lambda host=host: not shown(host), f"{host.name} knows that the lease is off")

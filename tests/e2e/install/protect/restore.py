@@ -141,7 +141,7 @@ def a_host_outside_the_cluster_is_restored_with_a_token(lab: Lab) -> None:
 def protect_again(site: Site) -> None:
     site.incus_is_whole()
     first = site.servers[0].host
-    assert "is off" in first.run("apelora network-lease show")
+    assert "is disabled" in first.run("apelora network-lease show")
     first.type("apelora network-lease enable --yes", {})
     first.attempt("apelora enable")
     site.all_are_armed()

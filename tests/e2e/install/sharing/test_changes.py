@@ -40,7 +40,7 @@ class TestChanges(FourHosts):
         self.s4.add_user("bob")
         self._wait_for_logins("bob", 200)
         until(lambda: "no_leader" not in (found := self.s4.findings()) and found, "a verdict with a leader")
-        assert "s4 is not switched off" in self.s4.run("member", "shutdown-lock")
+        assert "s4 is not powered off" in self.s4.run("member", "shutdown-lock")
         until(lambda: self.s4.findings().get("planned_work", {}).get("members") == ["s4"], "s4 is locked")
         equal(knows(self.s4, secrets), [])
 
@@ -486,6 +486,6 @@ class TestSqlite(Story):
         equal(s2.accounts(), {"ada", "ansible"})
         s2.add_user("bob")
         until(lambda: self.s1.login("bob") == 200, "the new account counts")
-        assert "s2 is not switched off" in s2.run("member", "shutdown-lock")
+        assert "s2 is not powered off" in s2.run("member", "shutdown-lock")
         self.s1.refuses(["host", "promote", "s2", "--yes"], "the database is a file")
         equal(knows(s2, self.lab.bmc_passwords.values()), [])

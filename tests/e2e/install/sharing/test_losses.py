@@ -111,7 +111,7 @@ class TestRestore(Story):
         new.refuses(self._restoring("--ended", "s1=12345678"), "mistyped")
         new.refuses(self._restoring(*lost, copy=self.older), "older than the database")
         new.refuses(self._restoring(*lost, copy=self.s2.file("")), "ran no worker")
-        new.refuses(self._restoring(*lost, copy=self.backup), "is no folder")
+        new.refuses(self._restoring(*lost, copy=self.backup), "is no directory")
         for name, cause in ("bmc-passwords.json", "lacks the BMC passwords"), ("policy.d", "lacks files"):
             partial = shutil.copytree(self.copy, self.lab.folder / f"no-{name}", ignore=shutil.ignore_patterns(name))
             new.refuses(self._restoring(*lost, copy=partial), cause)

@@ -72,7 +72,7 @@ def test_a_person_opens_the_valve_without_agent_holder_nft_and_peers() -> None:
         equal(s1.tables(), [])
         s1.start()
         time.sleep(3)
-        assert "opened by hand" in s1.run("show").stdout
+        assert "opened manually" in s1.run("show").stdout
         flows(site)
 
 
@@ -119,7 +119,7 @@ def test_switching_off_ends_all_processes_and_removes_the_tables() -> None:
         site.share("off")
         for member in site.members:
             equal((member.agent.wait(20), member.holder.wait(20), member.tables()), (0, 0, []))
-            equal(member.run("show").stdout, "The network lease is off.\n")
+            equal(member.run("show").stdout, "The network lease is disabled.\n")
 
 
 def test_a_member_says_what_keeps_it_from_arming() -> None:

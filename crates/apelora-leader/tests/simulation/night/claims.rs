@@ -37,31 +37,29 @@ enum Claim {
 }
 
 /// The words that make a claim.
-const PHRASES: [(&str, Claim); 24] = [
-    (" is off.", Claim::Off),
-    (" are off.", Claim::Off),
-    (": proven off ", Claim::Off),
-    (": confirmed off ", Claim::Off),
-    ("Repair it and switch it on", Claim::Off),
-    ("Until you switch ", Claim::Off),
-    ("will be switched off", Claim::WillBeSwitchedOff),
-    ("it is switched off in ", Claim::WillBeSwitchedOff),
-    ("being switched off", Claim::BeingSwitchedOff),
+const PHRASES: [(&str, Claim); 22] = [
+    (" is fenced (BMC power-off).", Claim::Off),
+    (" are fenced (BMC power-off).", Claim::Off),
+    (" fenced (storage lease)", Claim::Off),
+    (" fenced (confirmed manually", Claim::Off),
+    (": fenced (BMC power-off) ", Claim::Off),
+    ("Repair it and power it on", Claim::Off),
+    ("will be fenced by its BMC", Claim::WillBeSwitchedOff),
+    ("being fenced (BMC power-off)", Claim::BeingSwitchedOff),
     (" sent a power-off, but", Claim::WasSentPowerOff),
     ("the power-off was sent", Claim::WasSentPowerOff),
-    (" was not switched off", Claim::NotSwitchedOff),
-    (" were not switched off", Claim::NotSwitchedOff),
-    (" left on", Claim::LeftOn),
-    (" instances run elsewhere", Claim::InstancesRunElsewhere),
-    (" instance runs elsewhere", Claim::InstancesRunElsewhere),
+    (" was not powered off", Claim::NotSwitchedOff),
+    (" left powered on", Claim::LeftOn),
+    (" instances run on other servers", Claim::InstancesRunElsewhere),
+    (" instance runs on another server", Claim::InstancesRunElsewhere),
     (" runs again", Claim::RunsAgain),
     (" run again", Claim::RunsAgain),
     (" is being restarted", Claim::BeingRestarted),
     (" are being restarted", Claim::BeingRestarted),
-    (" is down until you switch ", Claim::WaitsForServer),
-    (" are down until you switch ", Claim::WaitsForServer),
-    (" is switched on.", Claim::WaitsForServer),
-    (" are switched on.", Claim::WaitsForServer),
+    (" is down until you power on ", Claim::WaitsForServer),
+    (" are down until you power on ", Claim::WaitsForServer),
+    (" is powered on.", Claim::WaitsForServer),
+    (" are powered on.", Claim::WaitsForServer),
 ];
 
 #[derive(Debug, Default)]
@@ -97,7 +95,7 @@ impl<'a> Said<'a> {
 
     /// The number in "its 3 instances", "2 of 3 instances" or "its instance".
     fn count(&self) -> usize {
-        let clause = self.text.split(", ").find(|clause| clause.contains(" elsewhere")).unwrap_or_default();
+        let clause = self.text.split(", ").find(|clause| clause.contains("other server")).unwrap_or_default();
         clause.split(' ').find_map(|word| word.parse().ok()).unwrap_or(1)
     }
 }
@@ -111,8 +109,13 @@ impl Claims {
             }
         }
         let findings = status.findings.iter().map(|finding| (&finding.sentence, finding.members.as_slice()));
+        let advice =
+            status.findings.iter().filter_map(|it| Some((&it.advice.as_ref()?.text, it.members.as_slice())));
+        let states =
+            status.servers.iter().map(|server| (&server.sentence, std::slice::from_ref(&server.name)));
         let (mut untrue, mut made) = (BTreeMap::new(), 0);
-        for (all, members) in findings.chain([(&status.headline, [].as_slice())]) {
+        for (all, members) in findings.chain(advice).chain(states).chain([(&status.headline, [].as_slice())])
+        {
             for text in all.split_inclusive(". ").flat_map(|sentence| sentence.split("; ")) {
                 for (_, claim) in PHRASES.iter().filter(|(phrase, _)| text.contains(phrase)) {
                     let said = Said::new(night, text, members);

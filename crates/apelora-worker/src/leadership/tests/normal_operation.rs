@@ -91,11 +91,8 @@ async fn a_persons_word_is_told_once() {
     }
     wait_secs(60).await;
     assert_eq!((harness.power_off_count(), harness.is_fenced("s3")), (0, true));
-    let count = worker
-        .notices()
-        .iter()
-        .filter(|n| n.to_string().contains("proven off by a person's confirmation"))
-        .count();
+    let count =
+        worker.notices().iter().filter(|n| n.to_string().contains("fenced by a manual confirmation")).count();
     assert_eq!(count, 1);
 }
 

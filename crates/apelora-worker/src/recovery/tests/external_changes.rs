@@ -168,7 +168,7 @@ async fn what_may_run_on_an_earlier_server_waits_for_news_of_it() {
         (&row.member, row.step, lab.running_on("default", "db").len()),
         (&target, RestartStep::Planned, 0)
     );
-    assert_eq!(row.detail.describe(), "It may still run on s3, which is neither Online nor proven off.");
+    assert_eq!(row.detail.describe(), "It may still run on s3, which is neither Online nor fenced.");
     lab.heal("s3");
     lab.wait_ended(120, 2).await;
     lab.assert_restarted("default", "db", target.as_str());
@@ -263,7 +263,7 @@ async fn what_had_no_place_and_was_moved_by_hand_ends() {
     lab.wait_ended(120, 1).await;
     let row = lab.row("default", "huge");
     assert!(
-        row.step == RestartStep::GaveUp && row.detail.describe().contains("somebody moved it to s4"),
+        row.step == RestartStep::GaveUp && row.detail.describe().contains("it was moved to s4 manually"),
         "{row:?}"
     );
     assert!(worker.notice_kinds().contains(&"recovered"));
@@ -342,7 +342,7 @@ async fn a_member_that_was_back_for_a_moment_holds_its_restarts_until_a_person_s
         blocked += 1;
         let messages = blocked_notices(worker.notices());
         assert!(
-            messages.iter().any(|message| message.contains("was seen alive after it was proven off")),
+            messages.iter().any(|message| message.contains("was seen alive after it was fenced")),
             "{messages:?}"
         );
         let status = lab.harness.status();

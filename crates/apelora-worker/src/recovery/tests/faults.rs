@@ -69,7 +69,7 @@ async fn a_member_that_returns_without_a_boot_ends_the_recovery_loudly() {
     assert_eq!(lab.move_and_start_counts("default", "db").1, started, "nothing is started any more");
     assert_eq!(lab.running_on("default", "local"), ["s3"], "what stayed runs where it was");
     let condition = lab.condition("s3");
-    assert!(condition.needs_person && condition.sentence.contains("db needs you"), "{condition:?}");
+    assert!(condition.needs_person && condition.sentence.contains("db needs action"), "{condition:?}");
     lab.assert_never_twice();
 }
 
@@ -190,7 +190,7 @@ async fn members_that_answer_slowly_after_a_power_off_do_not_stop_the_restarts()
     lab.wait_ended(50, 1).await;
     lab.assert_restarted("default", "a", "s3");
     let messages: Vec<_> = worker.notices().iter().map(ToString::to_string).collect();
-    assert!(!messages.iter().any(|line| line.contains("fell silent")), "{messages:?}");
+    assert!(!messages.iter().any(|line| line.contains("became unreachable")), "{messages:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -271,7 +271,10 @@ async fn what_somebody_moved_by_hand_is_left() {
     lab.cluster.request("s1", "POST", &path, Some(&body)).await.unwrap();
     lab.wait_ended(120, 1).await;
     let row = lab.row("default", "a");
-    assert!(row.step == RestartStep::GaveUp && row.detail.describe().contains("left to them"), "{row:?}");
+    assert!(
+        row.step == RestartStep::GaveUp && row.detail.describe().contains("Apelora leaves it there"),
+        "{row:?}"
+    );
     wait_secs(400).await;
     assert_eq!(lab.running_on("default", "a"), [""; 0]);
 }
@@ -286,7 +289,7 @@ async fn an_instance_that_nobody_knows_is_told_and_left() {
     lab.wait_ended(60, 2).await;
     lab.assert_restarted("default", "a", "s3");
     let row = lab.row("default", "late");
-    assert!(row.step == RestartStep::Stays && row.detail.describe().contains("by hand"), "{row:?}");
+    assert!(row.step == RestartStep::Stays && row.detail.describe().contains("manually"), "{row:?}");
     wait_secs(10).await;
     let condition = lab.condition("s3");
     assert!(condition.needs_person && condition.sentence.contains("late is down"), "{condition:?}");

@@ -126,7 +126,7 @@ async fn without_a_bmc_a_member_that_still_runs_is_cut_off_and_reboots() {
     assert_eq!((it.proof(), it.lab.harness.power_off_count()), (Some(ProofKind::CutOff), 0));
     assert_eq!(kinds_of(&mut worker, &STEPS), ["bar_intent", "bar_permitted", "bar_ended", "fenced"]);
     let fenced = worker.notices().iter().find(|notice| notice.kind() == "fenced").unwrap().to_string();
-    assert!(fenced.starts_with("s3 is cut off by its network lease"), "{fenced}");
+    assert!(fenced.starts_with("s3 is fenced by its network lease"), "{fenced}");
     for (series, value) in [
         (r#"apelora_network_lease_bars_total{outcome="success"}"#, 1),
         (r#"apelora_bmc_power_offs_total{outcome="success"}"#, 0),

@@ -21,7 +21,7 @@ impl Incident {
     fn lock_during_the_countdown(&mut self) {
         self.within(30, |it| it.condition().state == MemberState::Silent);
         self.fault(Fault::Lock(END));
-        self.within(10, |it| it.condition().sentence.contains("the lock prevents no restart"));
+        self.within(10, |it| it.condition().sentence.contains("the lock does not prevent a failover"));
     }
 
     /// The cause that `fence explain` gives.
@@ -91,7 +91,7 @@ fn a_site_with_storage_leases_is_told_that_they_can_replace_a_dead_bmc() {
     play(with_storage_lease, |it| {
         it.fault(Fault::BmcAway(END));
         it.lose_power();
-        it.within(FENCED_IN + 30, |it| it.condition().sentence.contains("its storage lease can also prove"));
+        it.within(FENCED_IN + 30, |it| it.condition().sentence.contains("its storage lease also fences it"));
         it.within(300, Incident::is_recovered);
     });
 }

@@ -61,7 +61,7 @@ fn a_server_whose_instances_cannot_move_is_left_on_and_its_bmc_is_watched() {
                 it.fault(Fault::Kill);
                 it.during(800, Incident::is_spared);
                 assert!(
-                    it.needs_person() && it.condition().sentence.contains("left on"),
+                    it.needs_person() && it.condition().sentence.contains("left powered on"),
                     "{:?}",
                     it.condition()
                 );
