@@ -157,7 +157,7 @@ pub struct Condition {
     pub reason: Option<String>,
     /// The condition in one sentence.
     pub sentence: String,
-    /// The sentence without the state's name, the command that confirms that the member is off, and a user's power
+    /// The sentence without "not fenced", the command that confirms that the member is off, and a user's power
     /// lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub brief: Option<String>,

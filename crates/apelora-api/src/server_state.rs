@@ -3,12 +3,11 @@
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_status::condition::MemberState;
 use serde::{Deserialize, Serialize};
-use strum::VariantArray;
 
 use crate::{NetworkLease, OpenEnum, Valve};
 
 /// The state of a server as operators see it. It combines a [`MemberState`] with the power lock and the network lease.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, VariantArray)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ServerState {
     /// The cluster receives its heartbeats.
@@ -53,9 +52,6 @@ pub enum Severity {
 }
 
 impl ServerState {
-    /// All states.
-    pub const ALL: &[Self] = Self::VARIANTS;
-
     /// Derives the state of a member. `listed` is its status in the cluster, if that is known.
     pub fn of(
         state: MemberState,

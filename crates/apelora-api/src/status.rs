@@ -88,7 +88,7 @@ pub struct Status {
 /// The status for a first glance, with the names of instances apart from the sentences.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Brief {
-    /// Up to three short sentences, of which the last says whether action is required.
+    /// A few short sentences. The last says whether action is required, unless an instance may run twice.
     pub title: String,
     /// The sentences of a long `headline` that the title lacks. Absent if the headline has three at most.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -220,8 +220,10 @@ pub struct ServerStatus {
 impl ServerStatus {
     /// The state as it is shown. It is approximated if the server that has answered is older or newer.
     pub fn shown_state(&self) -> ServerState {
-        self.shown_state.as_ref().and_then(OpenEnum::known).unwrap_or_else(|| {
-            ServerState::of(self.state, None, self.state == MemberState::Locked, self.network_lease.as_ref())
+        self.shown_state.as_ref().and_then(OpenEnum::known).unwrap_or_else(|| match self.state {
+            // Such an answer does not say whether a locked server is online.
+            MemberState::Locked => ServerState::Unknown,
+            state => ServerState::of(state, None, false, self.network_lease.as_ref()),
         })
     }
 

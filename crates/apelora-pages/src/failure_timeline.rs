@@ -175,7 +175,7 @@ fn steps(clock: Stopwatch<'_>, detail: &MemberDetail) -> Vec<FailureStep> {
 }
 
 /// Whether one of the latest attempts in this failure has sent a power-off, or may have.
-pub(crate) fn may_have_been_switched_off(detail: &MemberDetail) -> bool {
+fn may_have_been_switched_off(detail: &MemberDetail) -> bool {
     let mut own = detail.records.iter().filter(|record| record.incarnation == detail.member.incarnation);
     own.any(|record| match record.way() {
         Way::PowerOff => record.sent == Some(true),

@@ -92,7 +92,7 @@ pub struct Condition {
     /// The sentence without "not fenced", if it says that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unlabelled: Option<String>,
-    /// The sentence without that name, the command that confirms, and a person's power lock, whose reason is user text.
+    /// The sentence without "not fenced", the command that confirms, and a person's power lock, whose reason is user text.
     ///
     /// It is `None` if the leader's version is too old.
     #[serde(default, skip_serializing_if = "Option::is_none")]

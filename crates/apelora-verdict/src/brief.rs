@@ -1,13 +1,13 @@
-//! Summarizes the status in up to three short sentences, which name no instance.
+//! Summarizes the status in a few short sentences, which name no instance.
 
 use apelora_api::{Brief, FindingCode as Code, Level, Status};
 
 use crate::facts::{Facts, Server};
 use crate::headline::{
-    CANNOT_TELL, Outcome, call_to_action, count_protected, describe_isolated, describe_servers,
-    failed_servers, is_planned,
+    CANNOT_TELL, Outcome, call_to_action, count_protected, describe_servers, failed_servers, is_planned,
 };
 use crate::instances::Placed;
+use crate::server_state::describe_isolated;
 use crate::text::Names;
 
 /// More servers than this are counted, and not named.

@@ -126,7 +126,9 @@ fn advise_confirmation(server: &Server<'_>) -> Option<Advice> {
     let cause = server.was_sent_power_off().then(|| format!("{name}: {cause}."));
     let hint = inspection_hint(reason);
     let hint = (hint != CHECK_SERVER).then(|| format!("{hint}."));
-    let check = format!("Check that {name} is powered off, then run:");
+    let check = format!(
+        "Confirming a running server can corrupt data. Power off {name} manually, or check on the server that it is off, then run:"
+    );
     Some(Advice {
         text: cause.into_iter().chain(hint).chain([check]).collect::<Vec<_>>().join(" "),
         command: Some(format!("apelora member confirm-off {}", shell_quote(name))),
@@ -250,6 +252,7 @@ fn in_state(state: MemberState, sentence: String) -> Draft {
 fn planned_work(server: &Server<'_>, down: &Names) -> Draft {
     let name = server.name;
     let state = match server.condition.state {
+        _ if server.is_cut_off() => "is fenced, but may still have power",
         _ if server.is_off() => "is fenced",
         MemberState::Evacuated => "is evacuated",
         _ if server.runs() => "has a power lock, so it would not be powered off",

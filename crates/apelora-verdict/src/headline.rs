@@ -12,7 +12,7 @@ use apelora_status::document::PlanKind;
 use crate::facts::{Facts, Server};
 use crate::instances::{Placed, has_activity, is_restarting, label, step};
 use crate::protection::Causes;
-use crate::server_state::Description;
+use crate::server_state::{Description, describe_isolated};
 use crate::text::{Names, group};
 
 pub(crate) const CANNOT_TELL: &str = "This host cannot tell whether the servers are protected.";
@@ -121,11 +121,6 @@ pub(crate) fn call_to_action(status: &Status) -> &'static str {
         Level::Protected if has_outage => "A cluster outage ended recently: check the instances.",
         Level::Protected | Level::AtRisk => "No action required.",
     }
-}
-
-/// Says that the network lease has isolated `names`.
-pub(crate) fn describe_isolated(names: &Names) -> String {
-    format!("{names} {} isolated by the network lease.", names.is())
 }
 
 /// Says what has happened to the failed servers. Those with the same state and cause share a sentence.

@@ -9,6 +9,8 @@ use apelora_status::text::ProofText;
 use crate::facts::{Facts, Server};
 use crate::text::Names;
 
+const LOST_LEASE: &str = "it has lost its network lease";
+
 /// A state with its fencing method and its cause. Servers with equal descriptions share a sentence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Description {
@@ -33,6 +35,12 @@ impl Description {
         };
         format!("{names} {} {}{method}{cause}.", names.is(), self.state.label())
     }
+}
+
+/// Says that the network lease has isolated `names`.
+pub(crate) fn describe_isolated(names: &Names) -> String {
+    Description { state: ServerState::Isolated, method: None, cause: Some(LOST_LEASE.to_owned()) }
+        .sentence(names)
 }
 
 impl Server<'_> {
@@ -78,7 +86,7 @@ fn cause(state: ServerState, facts: &Facts<'_>, server: &Server<'_>) -> Option<S
     let condition = &server.condition;
     let cause = match state {
         ServerState::Fenced if server.is_cut_off() => power_after_bar(server),
-        ServerState::Isolated => "it has lost its network lease",
+        ServerState::Isolated => LOST_LEASE,
         ServerState::NotFenced | ServerState::Offline if server.is_left_on() => {
             "it is left powered on, because no instance would restart"
         }
@@ -101,8 +109,7 @@ fn cause(state: ServerState, facts: &Facts<'_>, server: &Server<'_>) -> Option<S
         ServerState::Offline if server.has_reason(ReasonCode::StillRuns) => "it still shows signs of life",
         ServerState::Offline if condition.will_be_switched_off => countdown(server),
         ServerState::Offline => {
-            let because = condition.cause.as_ref().map(|cause| format!(", because {cause}"));
-            return Some(format!("it cannot be fenced{}", because.unwrap_or_default()));
+            return condition.cause.as_ref().map(|cause| format!("it cannot be fenced, because {cause}"));
         }
         _ => return None,
     };

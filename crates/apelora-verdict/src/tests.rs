@@ -537,7 +537,10 @@ fn a_server_that_is_not_fenced_has_one_cause_one_command_and_one_runbook() {
     assert_eq!(status.headline, "s3 is offline and not fenced: its BMC is unreachable. Action required.");
     assert!(status.headline.starts_with(&status.servers[2].sentence));
     let (finding, advice) = (&status.findings[0], status.findings[0].instructions());
-    assert_eq!(advice.text, "Check that s3 is powered off, then run:");
+    assert_eq!(
+        advice.text,
+        "Confirming a running server can corrupt data. Power off s3 manually, or check on the server that it is off, then run:"
+    );
     assert_eq!(advice.command.as_deref(), Some("apelora member confirm-off s3"));
     // A program may run the released field without reading any precondition.
     assert_eq!(finding.command.as_deref(), Some("apelora member show s3"));
@@ -559,13 +562,22 @@ fn a_server_that_is_just_coming_back_wakes_nobody() {
 
 #[test]
 fn a_reading_that_is_missing_after_an_outage_is_no_obstacle_yet() {
-    for (is_after_gap, headline) in [(true, "s3 is offline."), (false, "s3 is offline: it cannot be fenced.")]
-    {
+    let blocked = "s3 is offline: it cannot be fenced, because the members disagree.";
+    for (is_after_gap, headline) in [(true, "s3 is offline."), (false, blocked)] {
         let mut cluster = Cluster { is_after_gap, ..Cluster::new() };
         let s3 = &mut cluster.fail("s3", MemberState::Silent, false).status;
-        s3.condition.as_mut().unwrap().reason = Some("view_disagrees".to_owned());
+        let condition = s3.condition.as_mut().unwrap();
+        condition.reason = Some("view_disagrees".to_owned());
+        condition.cause = Some("the members disagree".to_owned());
         cluster.assert(2, false, headline);
     }
+}
+
+#[test]
+fn pending_fencing_is_not_called_impossible() {
+    let mut cluster = Cluster::new();
+    cluster.fail("s3", MemberState::Silent, false);
+    cluster.assert(2, false, "s3 is offline. No action required yet.");
 }
 
 #[test]

@@ -203,6 +203,7 @@ fn destination(settings: &str) -> Result<Destination, Failure> {
     destination.ok_or_else(|| unreadable(FailureKind::Refused, "the target"))
 }
 
+/// The cause must differ from `UNKNOWN_TO_0_3` in the store, which makes a target due at once.
 fn unreadable(kind: FailureKind, subject: &str) -> Failure {
     Failure {
         kind,

@@ -402,7 +402,7 @@ fn refusal_remedy(reason: ReasonCode, member: &str, context: &RemedyContext<'_>)
     let own_remedy = FindingKind::refusal(reason).remedy_for(member);
     Some(match reason {
         R::NotMinority | R::ViewDisagrees | R::FailureDomain if !away.is_empty() => {
-            Remedy::None(format!("Until {away} {} back, a failure requires manual action.", away.is()))
+            Remedy::None(format!("Until {away} {} back, another failure requires manual action.", away.is()))
         }
         R::ViewDisagrees if context.has_return => Remedy::None(JUST_BACK.to_owned()),
         R::ViewDisagrees => {

@@ -306,7 +306,7 @@ fn a_closed_valve_calls_a_person_at_once() {
     cluster.assert(
         2,
         true,
-        "s2 is possibly booting. s1 is isolated by the network lease. Incus waits on s2. Action required.",
+        "s2 is possibly booting. s1 is isolated: it has lost its network lease. Incus waits on s2. Action required.",
     );
 
     // Closed valves also silence the cluster.

@@ -357,16 +357,10 @@ pub(super) fn explain(args: FenceExplainArgs, environment: EnvVars) -> Result<()
     let mut text = heading(&explanation.member, &explanation.condition, &explanation.leader);
     let (refusing, holding) = guards_text(&explanation.guards, args.all);
     let parts = [refusing, Some(decision_text(&explanation)), holding];
-    text.push_str(&parts.into_iter().flatten().collect::<Vec<_>>().join(
-        "
-
-",
-    ));
+    text.push_str(&parts.into_iter().flatten().collect::<Vec<_>>().join("\n\n"));
     if !explanation.guards.is_empty() && explanation.network_lease.is_some() {
         text.push_str(
-            "
-
-The guards about the BMC forbid only a power-off, and not fencing by the network lease.",
+            "\n\nThe guards about the BMC forbid only a power-off, and not fencing by the network lease.",
         );
     }
     print(format, &text, &explanation)

@@ -166,7 +166,7 @@ pub(super) fn server_table(servers: &[ServerStatus], shows_causes: bool, max_wid
         .column("Instances", Fit::Full, |server| server.instances);
     let table = match servers.iter().any(|server| server.health.is_some()) {
         true => {
-            table.optional("Health", Fit::Full, |server| health_text(server.state, server.health.as_ref()))
+            table.optional("Hardware", Fit::Full, |server| health_text(server.state, server.health.as_ref()))
         }
         false => table,
     };

@@ -48,7 +48,7 @@ def unmanaged_nic(site: Site) -> None:
         site.worker()
         headline, command = advised("eth0 on br0. First add br0 on m2,")
         outlook = "0 of 2 running instances would restart after a failure."
-    equal(headline, f"2 of 3 servers are protected. {outlook} Action required, but not urgent.")
+        equal(headline, f"2 of 3 servers are protected. {outlook} Action required, but not urgent.")
         equal(command, None)
         advised("other local devices: nic-dongle")
 
