@@ -11,7 +11,9 @@
 //! member loses all networks but keeps running), `heal MEMBER` (everything is repaired), `memory MEMBER
 //! MEBIBYTES` (sets its installed memory), `truth`, `requests`. Each command gets a one-line reply. `truth`
 //! returns JSON: where each container runs, how many power-off requests each BMC received, and how often an
-//! instance ran twice. `requests` returns JSON: how often Incus received each method and path. The program
+//! instance ran twice. `fill MEMBER COUNT` adds running containers. `times MOVE START` sets how many milliseconds
+//! those operations take. `starts` returns JSON: the seconds from the first loss of power to each later start.
+//! `requests` returns JSON: how often Incus received each method and path. The program
 //! exits at end of input.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
@@ -25,7 +27,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{env, fs, iter};
 
-use apelora_lab::incus::InstancePlan;
+use apelora_lab::incus::{ClusterEvent, EventKind, InstancePlan};
 use apelora_lab::site::{Site, SitePlan};
 use serde_json::json;
 
@@ -93,6 +95,18 @@ fn run_command(site: &Site, members: &[String], line: &str) -> Result<String, Bo
         ["cut", member] => cluster.cut_off(member)?,
         ["heal", member] => cluster.heal(member)?,
         ["memory", member, mebibytes] => cluster.set_memory(member, mebibytes.parse()?)?,
+        ["times", moving, starting] => {
+            cluster.set_move_time(Duration::from_millis(moving.parse()?));
+            cluster.set_start_time(Duration::from_millis(starting.parse()?));
+        }
+        ["fill", member, count] => {
+            for number in 0..count.parse::<u32>()? {
+                let name = format!("{member}-c{number}");
+                cluster
+                    .create_instance(&InstancePlan::new(PROJECT, &name, member).autostart(true).memory(64))?;
+            }
+        }
+        ["starts"] => return Ok(json!(seconds_from_power_off_to_starts(&cluster.events())).to_string()),
         ["requests"] => {
             let mut counts = BTreeMap::<_, u32>::new();
             for request in cluster.request_log() {
@@ -113,4 +127,11 @@ fn run_command(site: &Site, members: &[String], line: &str) -> Result<String, Bo
         _ => return Err(format!("unknown: {line}").into()),
     }
     Ok(format!("done {line}"))
+}
+
+fn seconds_from_power_off_to_starts(events: &[ClusterEvent]) -> Vec<f64> {
+    let mut events = events.iter().skip_while(|event| !matches!(event.kind, EventKind::PowerOff(_)));
+    let Some(power_off) = events.next() else { return Vec::new() };
+    let starts = events.filter(|event| matches!(event.kind, EventKind::Started { .. }));
+    starts.map(|start| (start.at - power_off.at).as_secs_f64()).collect()
 }

@@ -47,6 +47,9 @@ settings! {
         /// Seconds between two polls of the cluster (1 to 10). After a gap of more than two intervals, the
         /// grace period of an Offline member restarts from zero
         pass_interval_secs: u32 = Default("5"), "SECONDS", number(1..=10);
+        /// How many instances a failover starts at the same time on each surviving server (1 to 64). The whole cluster
+        /// starts at most 64 at a time
+        starts_per_server: u32 = Default("4"), "COUNT", number(1..=64);
     }
 }
 

@@ -42,6 +42,7 @@ pub(super) struct ClusterState {
     pub(super) operation_count: u64,
     /// How long the start of an instance takes, in nanoseconds.
     pub(super) start_time: i64,
+    pub(super) move_time: i64,
     /// The trusted certificates.
     ///
     /// The key is the SHA-256 digest of the certificate's DER form.
@@ -103,6 +104,7 @@ impl ClusterState {
             operations: Vec::new(),
             operation_count: 0,
             start_time: Self::START_DURATION,
+            move_time: Self::MOVE_DURATION,
             trusted: BTreeMap::new(),
             certificate,
             acme_domain: None,

@@ -231,6 +231,11 @@ impl Cluster {
         self.shared.lock_current().0.start_time = nanos(time);
     }
 
+    /// Sets how long the move of a stopped instance takes.
+    pub fn set_move_time(&self, time: Duration) {
+        self.shared.lock_current().0.move_time = nanos(time);
+    }
+
     /// Sets how long a machine takes to boot.
     pub fn set_boot_time(&self, member: &str, time: Duration) -> Result<(), ClusterError> {
         self.with_machine(member, |machine| machine.boot_time = nanos(time))

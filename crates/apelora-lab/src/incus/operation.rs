@@ -37,9 +37,9 @@ impl OperationKind {
         }
     }
 
-    fn duration(&self, start_time: i64) -> i64 {
+    fn duration(&self, move_time: i64, start_time: i64) -> i64 {
         match self {
-            Self::Move { .. } => ClusterState::MOVE_DURATION,
+            Self::Move { .. } => move_time,
             Self::Start { .. } => start_time,
             Self::Stop { .. } => ClusterState::START_DURATION,
             Self::LiveMove { .. } | Self::Evacuate { .. } | Self::Restore => 2 * ClusterState::START_DURATION,
@@ -121,7 +121,7 @@ impl ClusterState {
             // The status is Evacuated as soon as the evacuation starts.
             self.set_status(location, Some("Evacuated".to_owned()));
         }
-        let ends_at = now + action.duration(self.start_time);
+        let ends_at = now + action.duration(self.move_time, self.start_time);
         let operation = IncusOperation {
             id,
             action,

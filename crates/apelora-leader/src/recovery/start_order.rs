@@ -16,8 +16,10 @@ use super::context::RecoveryContext;
 use super::event::RestartKey;
 use super::restart::{LOCK_TIME, Pending, Restart};
 
-/// How many moves, how many starts and how many writes may be in flight.
-const CONCURRENT_REQUESTS: usize = 4;
+/// How many writes may be in flight. They lock the same row, so more would only queue in the database.
+const CONCURRENT_SAVES: usize = 4;
+/// How many moves, and how many starts, may be in flight in the whole cluster.
+const CLUSTER_LIMIT: usize = 64;
 /// After this time, a move in flight no longer counts towards the limits.
 const SLOW_MOVE: Duration = Duration::from_secs(5);
 /// After this time, a start in flight no longer counts towards the limit.
@@ -25,11 +27,22 @@ const SLOW_START: Duration = Duration::from_secs(20);
 /// How long an instance with problems holds up later ones, unless it waits for a storage lock.
 const PATIENCE: Duration = Duration::from_secs(60);
 
+/// How many starts may be in flight on one target (`APELORA_STARTS_PER_SERVER`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct StartLimit(pub usize);
+
+impl Default for StartLimit {
+    fn default() -> Self {
+        Self(4)
+    }
+}
+
 /// The requests in flight.
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     saves: usize,
-    starts: usize,
+    /// The number of starts on each target.
+    starts: BTreeMap<MemberName, usize>,
     /// The targets of the moves in flight.
     ///
     /// A member gets one move at a time, so that a placement scriptlet sees the earlier ones.
@@ -47,23 +60,26 @@ impl Slots {
                 self.moves.extend(restart.row.target.clone());
             }
             RestartStep::Moved if is_save => {}
-            RestartStep::Moved | RestartStep::Starting => {
-                self.starts += usize::from(!cx.has_reached(*since + SLOW_START));
+            RestartStep::Moved | RestartStep::Starting if !cx.has_reached(*since + SLOW_START) => {
+                if let Some(target) = &restart.row.target {
+                    *self.starts.entry(target.clone()).or_default() += 1;
+                }
             }
             _ => {}
         }
     }
 
     pub(super) const fn may_save(&self) -> bool {
-        self.saves < CONCURRENT_REQUESTS
+        self.saves < CONCURRENT_SAVES
     }
 
     pub(super) fn may_move_to(&self, target: &MemberName) -> bool {
-        self.moves.len() < CONCURRENT_REQUESTS && !self.moves.contains(target)
+        self.moves.len() < CLUSTER_LIMIT && !self.moves.contains(target)
     }
 
-    pub(super) const fn may_start(&self) -> bool {
-        self.starts < CONCURRENT_REQUESTS
+    pub(super) fn may_start_on(&self, target: &MemberName, limit: StartLimit) -> bool {
+        self.starts.get(target).is_none_or(|starts| *starts < limit.0)
+            && self.starts.values().sum::<usize>() < CLUSTER_LIMIT
     }
 }
 
@@ -128,5 +144,24 @@ impl Recovery {
             let until: &mut BootTime = self.delays.entry(key.member.clone()).or_default();
             *until = (restart.ended_at + settings.delay).max(*until);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn starts_are_limited_per_target_and_for_the_cluster() {
+        let limit = StartLimit::default();
+        let with_full_targets = |count: usize| {
+            let starts = (0..count).map(|number| (format!("s{number}").as_str().into(), limit.0));
+            Slots { starts: starts.collect(), ..Slots::default() }
+        };
+        let (full, idle) = ("s0".into(), "idle".into());
+        assert!(!with_full_targets(1).may_start_on(&full, limit));
+        assert!(with_full_targets(1).may_start_on(&full, StartLimit(5)));
+        assert!(with_full_targets(15).may_start_on(&idle, limit));
+        assert!(!with_full_targets(16).may_start_on(&idle, limit));
     }
 }

@@ -192,6 +192,7 @@ impl Recovery {
         {
             return Next::Wait;
         }
+        let has_start_slot = slots.may_start_on(target, cx.supervisor.settings().starts_per_server);
         let next = if restart.row.step < RestartStep::Moved {
             let may_move = slots.may_move_to(target)
                 && !restart.avoids(cx.now, target)
@@ -201,13 +202,13 @@ impl Recovery {
             let has_problems = !waiting.row.detail.is_empty();
             return if has_problems { Next::AwaitPartner(partner.instance.clone()) } else { Next::Wait };
         } else if let Some(group) = self.missing_group(key) {
-            slots.may_start().then(|| Next::WriteGroup(group.clone()))
+            has_start_slot.then(|| Next::WriteGroup(group.clone()))
         } else {
             let settings = self.inventory.settings(&key.instance).map(AsRef::as_ref);
             let may_start = restart.row.start
                 && queue.is_turn(&key.member, settings)
                 && self.delays.get(&key.member).is_none_or(|until| cx.has_reached(*until))
-                && slots.may_start();
+                && has_start_slot;
             may_start.then_some(Next::Start)
         };
         match next {

@@ -1,6 +1,7 @@
 //! The leader loop: passes events to the supervisor and the recovery machine, and carries out their effects.
 //! The loop makes no decisions itself.
 
+use apelora_leader::recovery::StartLimit;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -115,6 +116,7 @@ impl LeaderLoop {
             dry_run_setting: config.dry_run_setting,
             storage_leases: config.leases.clone(),
             take_over_locks: config.take_over_locks,
+            starts_per_server: StartLimit(config.starts_per_server),
         };
         let leadership = Leadership { epoch, holder, deadline };
         let supervisor =

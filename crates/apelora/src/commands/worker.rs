@@ -154,6 +154,7 @@ pub(super) fn worker_config(
         leases,
         sanlock_socket: settings.sanlock.sanlock_socket,
         take_over_locks: settings.storage_leases.sanlock_takeover,
+        starts_per_server: settings.worker.starts_per_server as usize,
         dry_run,
         dry_run_setting: settings.worker.dry_run,
         effective_settings: provenance.effective,

@@ -9,6 +9,7 @@ mod chassis;
 mod claims;
 mod downtime;
 mod excuses;
+mod full_server;
 mod honest;
 mod instance_rules;
 mod instances;

@@ -12,6 +12,9 @@ use crate::leadership::tests::harness::wait_secs;
 /// How long sanlock keeps the locks of a server after its power-off.
 const LOCK_TIME: Duration = Duration::from_secs(140);
 
+/// A start time that is long enough for all moves to end meanwhile.
+const SLOW_START: Duration = Duration::from_secs(10);
+
 async fn with_locks(instances: &[InstancePlan]) -> RecoveryHarness {
     RecoveryHarness::with_plan(instances, |plan| {
         plan.volume_locking = VolumeLocking::ExclusiveForContainers(LOCK_TIME);
@@ -147,4 +150,44 @@ async fn forty_locked_instances_run_within_ten_seconds_of_the_first() {
     let mut starts: Vec<Instant> = instances.iter().map(|instance| lab.started_at(&instance.name)).collect();
     starts.sort();
     assert!(starts[39] - starts[0] < Duration::from_secs(10), "{:?}", starts[39] - starts[0]);
+}
+
+/// Fails a server with 40 instances whose starts take `SLOW_START`. Returns the largest number of concurrent starts on
+/// one target, and the time from the first running instance to the last.
+async fn fail_over_forty(starts_per_server: usize) -> (usize, Duration) {
+    let instances: Vec<_> = (0..40).map(|number| container(&format!("c{number:02}"))).collect();
+    let lab = RecoveryHarness::new(&instances).await;
+    lab.cluster.set_start_time(SLOW_START);
+    let _worker = lab.harness.start_with(|context| {
+        context.cluster = lab.endpoints();
+        context.config.starts_per_server = starts_per_server;
+    });
+    wait_secs(20).await;
+    lab.fence(FAILED).await;
+    lab.wait_ended(200, instances.len()).await;
+    lab.assert_never_twice();
+    let start =
+        |instance: &InstancePlan| (lab.started_at(&instance.name), lab.running_on("default", &instance.name));
+    let mut starts: Vec<_> = instances.iter().map(start).collect();
+    starts.sort();
+    let overlapping = |(first, target): &(Instant, Vec<String>)| {
+        starts
+            .iter()
+            .filter(|(at, other)| other == target && (*first..*first + SLOW_START).contains(at))
+            .count()
+    };
+    (starts.iter().map(overlapping).max().unwrap(), starts[39].0 - starts[0].0)
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_survivor_starts_four_instances_at_a_time() {
+    let (most, time) = fail_over_forty(4).await;
+    assert_eq!(most, 4);
+    assert!(time < 3 * SLOW_START, "four targets need three rounds: {time:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_start_limit_can_be_lowered_and_raised() {
+    assert_eq!(fail_over_forty(1).await.0, 1);
+    assert_eq!(fail_over_forty(10).await.0, 10);
 }
