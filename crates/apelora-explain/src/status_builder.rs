@@ -55,7 +55,7 @@ pub struct JudgedReading {
 }
 
 /// Keeps what the status document needs and the machines do not track.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct StatusBuilder {
     /// The latest member list; absent when it could not be read.
     view: Option<ClusterView>,

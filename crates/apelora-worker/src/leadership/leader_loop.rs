@@ -1,6 +1,7 @@
 //! The leader loop: passes events to the supervisor and the recovery machine, and carries out their effects.
 //! The loop makes no decisions itself.
 
+use super::status_snapshot::BuiltStatus;
 use apelora_leader::recovery::StartLimit;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -87,6 +88,8 @@ pub(super) struct LeaderLoop {
     node_keeper: NodeKeeper,
     /// Whether a pass, a write or a recovery has ended since the status document was last built.
     pub(super) status_changed: bool,
+    /// Whether another thread is building the status document.
+    is_building_status: bool,
     recovery: Recovery,
     pub(super) capacity: Arc<CapacityReads>,
     /// Why the leadership ends. The loop stops when this is set.
@@ -164,6 +167,7 @@ impl LeaderLoop {
             publisher,
             node_keeper,
             status_changed: true,
+            is_building_status: false,
             recovery: Recovery::default(),
             capacity: Arc::default(),
             step_down_reason: None,
@@ -216,17 +220,36 @@ impl LeaderLoop {
             }
             None => {}
         }
-        let now = self.context.clock.boot();
         if self.step_down_reason.is_none()
-            && self.publisher.is_due(now, std::mem::take(&mut self.status_changed))
+            && !self.is_building_status
+            && self.publisher.is_due(self.context.clock.boot(), std::mem::take(&mut self.status_changed))
         {
-            // This plans the restarts of all members, and the loop handles no event meanwhile.
-            let status = self.reporter.status(&self.context, &self.supervisor, &self.recovery);
-            let sample = || apelora_explain::sample(now, &self.supervisor, &self.recovery);
-            self.publisher.publish(now, &status, self.recovery.is_loaded(), sample);
-            let seconds = self.context.clock.boot().since(now).as_secs_f64();
-            debug!(seconds, "the status document was built");
+            self.build_status();
         }
+        let stall = self.context.clock.boot().since(now);
+        if stall >= MIN_SLEEP {
+            debug!(seconds = stall.as_secs_f64(), "the leader loop handled an event");
+        }
+    }
+
+    /// Builds and publishes the status document. In a large cluster, another thread builds it.
+    fn build_status(&mut self) {
+        let snapshot = self.reporter.snapshot(&self.context, &self.supervisor, &self.recovery);
+        if !snapshot.is_large() {
+            return self.publish_status(snapshot.build());
+        }
+        self.is_building_status = true;
+        let sender = self.sender.clone();
+        self.tasks.spawn_blocking(move || sender.send(LoopMessage::StatusBuilt(Box::new(snapshot.build()))));
+    }
+
+    fn publish_status(&mut self, mut built: BuiltStatus) {
+        self.is_building_status = false;
+        let began = built.at;
+        self.reporter.complete(&self.context, &mut built);
+        self.publisher.publish(built);
+        let seconds = self.context.clock.boot().since(began).as_secs_f64();
+        debug!(seconds, "the status document was built");
     }
 
     /// Ends the leadership if a task panicked.
@@ -307,6 +330,7 @@ impl LeaderLoop {
             }
             LoopMessage::LeaseLost => self.handle_event(Event::Lost),
             LoopMessage::Recovery(event) => self.handle_recovery_event(event),
+            LoopMessage::StatusBuilt(built) => self.publish_status(*built),
         }
     }
 

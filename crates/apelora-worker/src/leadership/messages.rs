@@ -10,6 +10,7 @@ use apelora_lease::Round;
 use tokio::sync::mpsc;
 
 use super::pass::PassReading;
+use super::status_snapshot::BuiltStatus;
 
 /// A message to the leader loop.
 ///
@@ -37,6 +38,8 @@ pub(crate) enum LoopMessage {
     LeaseLost,
     /// Input for the recovery machine: the result of an effect, or a report from the cluster's event stream.
     Recovery(RecoveryEvent),
+    /// Another thread has built the status document.
+    StatusBuilt(Box<BuiltStatus>),
 }
 
 /// Sends messages to the leader loop.

@@ -28,6 +28,7 @@ mod probe;
 mod reporter;
 mod self_report;
 mod status_publisher;
+mod status_snapshot;
 mod subscription;
 mod term;
 #[cfg(test)]

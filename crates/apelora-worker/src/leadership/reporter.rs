@@ -17,11 +17,12 @@ use apelora_leader::event::{BmcError, Target};
 use apelora_leader::{Recovery, Supervisor};
 use apelora_status::OpenEnum;
 use apelora_status::condition::{Condition, MemberState};
-use apelora_status::document::StatusDocument;
 use apelora_status::text::{Describe as _, ReasonText as _, with_bar_refusal};
+use tokio::time::Instant;
 
 use super::context::WorkerContext;
 use super::pass::PassReading;
+use super::status_snapshot::{BuiltStatus, StatusSnapshot};
 use crate::metrics::PassResult;
 use crate::notice::Notice;
 use crate::status::settings;
@@ -54,15 +55,26 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    /// Builds the status document. Sends a notice for each member whose condition has changed.
-    pub(super) fn status(
-        &mut self,
+    /// Copies all that the status document is built from.
+    pub(super) fn snapshot(
+        &self,
         context: &WorkerContext,
         supervisor: &Supervisor,
         recovery: &Recovery,
-    ) -> StatusDocument {
-        let mut status =
-            self.status.build((context.clock.boot(), (context.wall_clock)()), supervisor, recovery);
+    ) -> StatusSnapshot {
+        StatusSnapshot {
+            now: context.clock.boot(),
+            wall_clock: (context.wall_clock)(),
+            taken_at: Instant::now(),
+            builder: self.status.clone(),
+            supervisor: supervisor.clone(),
+            recovery: recovery.clone(),
+        }
+    }
+
+    /// Adds the worker's own facts to the status document. Sends a notice for each member whose condition has changed.
+    pub(super) fn complete(&mut self, context: &WorkerContext, built: &mut BuiltStatus) {
+        let status = &mut built.document;
         (status.worker, status.settings) =
             (context.config.host.clone(), settings(&context.config, self.status.enabled()));
         let notice = self.roster_problem.clone().map(|problem| Notice::RosterUnusable { problem });
@@ -73,12 +85,11 @@ impl Reporter {
             member.health = context.hardware_health.current(member).map(OpenEnum::Known);
             // Until the restarts are loaded, a member that is off seems to have none.
             let is_known =
-                |condition: &&Condition| recovery.is_loaded() || condition.state != MemberState::ProvenOff;
+                |condition: &&Condition| built.is_complete || condition.state != MemberState::ProvenOff;
             if let Some(condition) = member.condition.as_ref().filter(is_known) {
                 self.report_condition(context, &member.member, condition);
             }
         }
-        status
     }
 
     /// Sends a notice if the `state`, `reason` or `needs_person` of a member's condition changed.

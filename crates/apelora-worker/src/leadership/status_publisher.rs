@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use apelora_fencing::BootTime;
 use apelora_fencing::write::CommitError;
-use apelora_status::document::StatusDocument;
 use apelora_status::outage::Sample;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -15,6 +14,7 @@ use tracing::{error, warn};
 
 use super::database::timed_write;
 use super::messages::LoopMessage;
+use super::status_snapshot::BuiltStatus;
 use super::term::LeaderTerm;
 use crate::status::change_key;
 
@@ -52,29 +52,19 @@ impl StatusPublisher {
 
     /// Publishes the status document if it has changed or [`INTERVAL`] has passed.
     ///
-    /// `is_complete` says that the leader has made a pass and knows the instances. Until then, and for a limited
-    /// time, the last leader's document stays.
-    pub(super) fn publish(
-        &mut self,
-        now: BootTime,
-        status: &StatusDocument,
-        is_complete: bool,
-        sample: impl FnOnce() -> Option<Sample>,
-    ) {
+    /// Until the document is complete, and for a limited time, the last leader's document stays.
+    pub(super) fn publish(&mut self, built: BuiltStatus) {
+        let BuiltStatus { at: now, taken_at, document: status, sample, is_complete } = built;
         if !is_complete && now.since(*self.incomplete_since.get_or_insert(now)) < 2 * INTERVAL {
             return;
         }
-        let change_key = change_key(status);
+        let change_key = change_key(&status);
         if self.last.as_ref().is_some_and(|(at, before)| now.since(*at) < INTERVAL && *before == change_key) {
             return;
         }
-        match serde_json::to_string(status) {
+        match serde_json::to_string(&status) {
             Ok(document) => {
-                self.newest.send_replace(Some(Arc::new(Publication {
-                    document,
-                    sample: sample(),
-                    taken_at: Instant::now(),
-                })));
+                self.newest.send_replace(Some(Arc::new(Publication { document, sample, taken_at })));
                 self.last = Some((now, change_key));
             }
             Err(failure) => error!(%failure, "the status document could not be encoded"),

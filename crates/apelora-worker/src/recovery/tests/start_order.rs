@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use apelora_fencing::recovery::RestartStep;
 use apelora_lab::incus::{EventKind, InstancePlan, PoolPlan, VolumeLocking};
+use apelora_status::OpenEnum;
 use tokio::time::Instant;
 
-use super::harness::RecoveryHarness;
+use super::harness::{RecoveryHarness, plan};
 use super::outcomes::{FAILED, SURVIVORS, container, vm};
 use crate::leadership::tests::harness::wait_secs;
 
@@ -190,4 +192,17 @@ async fn every_survivor_starts_four_instances_at_a_time() {
 async fn the_start_limit_can_be_lowered_and_raised() {
     assert_eq!(fail_over_forty(1).await.0, 1);
     assert_eq!(fail_over_forty(10).await.0, 10);
+}
+
+/// The status of so many instances is built outside the leader loop.
+#[tokio::test(start_paused = true)]
+async fn the_status_of_a_large_cluster_follows_a_failover() {
+    let others = (0..200).map(|number| plan(&format!("other{number}"), SURVIVORS[number % SURVIVORS.len()]));
+    let lab = RecoveryHarness::new(&Vec::from_iter(others.chain([container("web")]))).await;
+    let _worker = lab.start_settled_worker().await;
+    assert!(lab.instance_status(FAILED, "default", "web").sentence.starts_with("It would be moved to "));
+    lab.fence(FAILED).await;
+    lab.wait_ended(60, 1).await;
+    wait_secs(10).await;
+    assert_eq!(lab.instance_status(FAILED, "default", "web").step, Some(OpenEnum::Known(RestartStep::Done)));
 }
