@@ -6,7 +6,7 @@
 //! Source of the format and its limits: `docs/events-API-v2` in the repository PagerDuty/developer-docs.
 
 use apelora_api::NewTarget;
-use apelora_notify::{Message, Severity, Topic};
+use apelora_notify::{Content, Message, Severity, Topic};
 use serde_json::{Value, json};
 
 use crate::destination::{InvalidTarget, invalid};
@@ -65,15 +65,15 @@ impl PagerDuty {
             | Topic::Reminder
             | Topic::TargetAdded => {
                 if !content.needs_person {
-                    vec![self.resolve(URGENT), self.resolve(AT_RISK)]
-                } else if content.severity != Severity::Critical {
-                    vec![trigger(AT_RISK), self.resolve(URGENT)]
-                } else if content.is_further_emergency {
-                    // Only a new alert pages an operator who has acknowledged the earlier one.
-                    vec![self.resolve(URGENT), trigger(URGENT)]
-                } else {
-                    vec![trigger(URGENT)]
+                    return vec![self.resolve(URGENT), self.resolve(AT_RISK)];
                 }
+                let is_urgent = content.severity == Severity::Critical;
+                let alert = if is_urgent { URGENT } else { AT_RISK };
+                // Only a new alert pages an operator who has acknowledged the earlier one.
+                let mut events = Vec::from_iter(content.is_further_problem.then(|| self.resolve(alert)));
+                events.push(trigger(alert));
+                events.extend((!is_urgent).then(|| self.resolve(URGENT)));
+                events
             }
             Topic::DatabaseUnavailable if content.needs_person => vec![trigger(DATABASE)],
             Topic::DatabaseAvailable => vec![self.resolve(DATABASE)],
@@ -85,8 +85,7 @@ impl PagerDuty {
 
     fn trigger(&self, alert: &str, message: &Message, host: &str) -> Value {
         let content = &message.content;
-        let summary =
-            format!("Apelora: {}. {}", content.title, content.lines.first().map_or("", String::as_str));
+        let summary = summary(content);
         let details = content.lines.join("\n");
         let runbook = message.link.as_ref().and_then(|_| message.runbook_link());
         let links = [("Runbook", runbook.as_deref()), ("Apelora", message.best_link())];
@@ -106,6 +105,7 @@ impl PagerDuty {
                 "custom_details": {
                     "text": &details[..details.floor_char_boundary(DETAILS_MAX)],
                     "members": content.members,
+                    "runbook": message.runbook_link(),
                 },
             },
         })
@@ -120,10 +120,18 @@ impl PagerDuty {
     }
 }
 
+/// Returns the title and the headline, which PagerDuty shows in a page or reads out in a call.
+fn summary(content: &Content) -> String {
+    // The first line of a greeting is about the target.
+    let headline = content.lines.get(usize::from(content.topic == Topic::TargetAdded));
+    let headline = headline.map_or("", String::as_str);
+    // The title has the call to action already.
+    let headline = headline.rsplit_once(" Action required").map_or(headline, |(facts, _)| facts);
+    format!("Apelora: {}. {headline}", content.title)
+}
+
 #[cfg(test)]
 mod tests {
-    use apelora_notify::Content;
-
     use super::*;
 
     fn events(content: Content) -> Vec<Value> {
@@ -148,12 +156,16 @@ mod tests {
         assert_eq!(actions(emergency.clone()), "trigger p/urgent");
         assert_eq!(actions(call(Topic::Reminder, Severity::Critical)), "trigger p/urgent");
         assert_eq!(
-            actions(Content { is_further_emergency: true, ..emergency }),
+            actions(Content { is_further_problem: true, ..emergency }),
             "resolve p/urgent, trigger p/urgent"
         );
         assert_eq!(
             actions(call(Topic::RecoveryFinished, Severity::Warning)),
             "trigger p/at-risk, resolve p/urgent"
+        );
+        assert_eq!(
+            actions(Content { is_further_problem: true, ..call(Topic::VerdictChanged, Severity::Warning) }),
+            "resolve p/at-risk, trigger p/at-risk, resolve p/urgent"
         );
         assert_eq!(actions(Content::new(Topic::AllClear, "", [])), "resolve p/urgent, resolve p/at-risk");
     }
@@ -166,6 +178,18 @@ mod tests {
         assert_eq!(actions(call(Topic::RecoveryMissed, Severity::Warning)), "trigger p/msg_1");
         assert_eq!(actions(Content::new(Topic::Test, "", [])), "trigger p/msg_1");
         assert_eq!(actions(Content::new(Topic::HoldsChanged, "", [])), "");
+    }
+
+    #[test]
+    fn the_summary_has_the_headline_and_one_call_to_action() {
+        let headline = "db is down. Action required.".to_owned();
+        let change =
+            Content { lines: vec![headline.clone()], ..call(Topic::VerdictChanged, Severity::Critical) };
+        let lines = vec!["From now on, Apelora reports here.".to_owned(), headline];
+        let greeting = Content { lines, ..call(Topic::TargetAdded, Severity::Critical) };
+        for content in [change, greeting] {
+            assert_eq!(summary(&content), "Apelora: Action required: s3. db is down.");
+        }
     }
 
     #[test]

@@ -26,6 +26,6 @@ pub use database_recoveries::Recovery;
 pub use holds::HOLD_BATCH;
 pub use message::{Content, Message, Severity, Topic};
 pub use proofs::{PROOF_BATCH, Proof};
-pub use queue::{Choice, VERDICT_MARKS, Waiting, choose};
+pub use queue::{Choice, VERDICT_MARKS, Waiting, choose, choose_oldest};
 pub use retry::{Failure, FailureKind, HEARTBEAT_INTERVAL, NextStep, OUTBOX_RETENTION, after_attempt};
 pub use windows::{RunningWindow, WINDOW_WARNING};

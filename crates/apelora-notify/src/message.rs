@@ -79,9 +79,9 @@ pub struct Content {
     /// The path of the runbook below `/ui/docs/`, if action is required.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runbook: Option<String>,
-    /// Whether it reports a new emergency while an earlier one lasts.
+    /// Whether it reports a new problem that requires action, while an earlier one of the same urgency lasts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_further_emergency: bool,
+    pub is_further_problem: bool,
 }
 
 impl Content {
@@ -115,7 +115,7 @@ impl Content {
             lines: lines.into_iter().map(|line| one_line(&line)).collect(),
             commands: Vec::new(),
             runbook: None,
-            is_further_emergency: false,
+            is_further_problem: false,
         }
     }
 }

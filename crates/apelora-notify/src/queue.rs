@@ -64,6 +64,14 @@ pub fn choose(queue: &[Waiting<'_>], has_failed: bool) -> Option<Choice> {
     Some(Choice { next, rejections, outdated: outdated.collect() })
 }
 
+/// Like [`choose`], for a target whose messages must arrive in their order.
+pub fn choose_oldest(queue: &[Waiting<'_>]) -> Option<Choice> {
+    let (oldest, newer) = queue.split_first()?;
+    let is_superseded = newer.iter().any(|waiting| waiting.content.is_some_and(Content::has_verdict));
+    let stands = oldest.content.is_some_and(Content::is_call) && !is_superseded;
+    Some(Choice { next: 0, rejections: if stands { 0 } else { oldest.rejections }, outdated: Vec::new() })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,6 +129,18 @@ mod tests {
         let rejected = Waiting { content: Some(&call), rejections: 7 };
         let counted = |queue: &[Waiting<'_>]| choose(queue, false).unwrap().rejections;
         assert_eq!([counted(&[rejected]), counted(&[rejected, rejected])], [0, 7]);
+    }
+
+    #[test]
+    fn a_rejected_call_stops_blocking_an_ordered_queue_after_a_newer_status() {
+        let call = Content { needs_person: true, ..Content::new(Topic::VerdictChanged, "", []) };
+        let all_clear = Content::new(Topic::AllClear, "", []);
+        let rejected = Waiting { content: Some(&call), rejections: 7 };
+        let newer = Waiting { content: Some(&all_clear), rejections: 0 };
+        let choice = |rejections| Some(Choice { next: 0, rejections, outdated: vec![] });
+        assert_eq!(choose_oldest(&[rejected]), choice(0));
+        assert_eq!(choose_oldest(&[rejected, newer]), choice(7));
+        assert_eq!(choose_oldest(&[]), None);
     }
 
     #[test]

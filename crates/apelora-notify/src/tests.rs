@@ -273,19 +273,29 @@ fn a_recovery_holds_back_neither_another_emergency_nor_its_own_for_long() {
 }
 
 #[test]
-fn only_a_failure_of_another_server_is_a_further_emergency() {
+fn only_a_failure_of_another_server_is_a_further_problem() {
     let call = |code, member| finding(code, Level::Down, true, &[member]);
     let mut rig = Rig::new();
     rig.play(&status(MemberState::NotProvenOff, &[call("not_proven_off", "s3")], &[]), 60);
     rig.play(&status(MemberState::ProvenOff, &[call("proven_off", "s3")], &[]), 60);
-    assert!(rig.contents("pager").iter().all(|content| !content.is_further_emergency));
+    assert!(rig.contents("pager").iter().all(|content| !content.is_further_problem));
     rig.play(
         &status(MemberState::ProvenOff, &[call("not_proven_off", "s2"), call("proven_off", "s3")], &[]),
         60,
     );
     let latest = *rig.contents("pager").last().unwrap();
-    assert!(latest.is_further_emergency);
+    assert!(latest.is_further_problem);
     assert_eq!(latest.runbook.as_deref(), Some("runbooks/night#a-member-is-silent-and-not-proven-off"));
+}
+
+#[test]
+fn a_second_risk_is_a_further_problem() {
+    let risks = |members| [finding("bmc_unreachable", Level::AtRisk, true, members)];
+    let mut rig = Rig::new();
+    rig.play(&status(MemberState::Healthy, &risks(&["s3"]), &[]), 600);
+    rig.play(&status(MemberState::Healthy, &risks(&["s2", "s3"]), &[]), 600);
+    let flags: Vec<_> = rig.contents("pager").iter().map(|content| content.is_further_problem).collect();
+    assert_eq!(flags, [false, true]);
 }
 
 #[test]
@@ -598,7 +608,9 @@ fn the_commands_in_a_sentence_stay_fit_to_be_copied() {
     let finding = Finding { sentence: sentence.to_owned(), ..finding("a", Level::Down, true, &["s3"]) };
     let mut rig = Rig::new();
     rig.play(&status(MemberState::NotProvenOff, &[finding], &[]), 3);
-    assert_eq!(rig.contents("all")[0].commands, ["apelora member confirm-off s3.lan", "apelora bmc check"]);
+    // The first is that of the finding's advice.
+    let commands = ["apelora member show s3", "apelora member confirm-off s3.lan", "apelora bmc check"];
+    assert_eq!(rig.contents("all")[0].commands, commands);
 }
 
 #[test]

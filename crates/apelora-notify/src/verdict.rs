@@ -174,7 +174,7 @@ impl VerdictMemory {
         }
         let newly_off: Vec<&String> = self.latest.off.difference(&self.announced.off).collect();
         let mut content = text::describe(status, topic, &newly_off, &standing);
-        content.is_further_emergency = self.latest.adds_emergency_to(&self.announced);
+        content.is_further_problem = self.latest.adds_problem_to(&self.announced);
         let relapses =
             if occasion == Occasion::Settled { self.note_settled(now) } else { self.note_news(now) };
         if relapses > 0 {

@@ -184,11 +184,12 @@ impl Gist {
             && !emergencies.any(|it| is_missing_view(&it.code) || !is_missing_view(&concern.code))
     }
 
-    /// Whether this has an urgent concern about a new subject, while `earlier` had others already.
-    pub(super) fn adds_emergency_to(&self, earlier: &Self) -> bool {
+    /// Whether its most urgent problems include a new subject, while `earlier` had others of that urgency already.
+    pub(super) fn adds_problem_to(&self, earlier: &Self) -> bool {
+        let highest = self.for_person().map(|concern| concern.urgency).max();
         let subjects = |gist: &Self| -> BTreeSet<(String, bool)> {
-            let urgent = gist.concerns.iter().filter(|concern| concern.urgency == Urgency::Urgent);
-            urgent.map(|concern| (concern.subject(), concern.is_double_run())).collect()
+            let problems = gist.for_person().filter(|concern| Some(concern.urgency) == highest);
+            problems.map(|concern| (concern.subject(), concern.is_double_run())).collect()
         };
         let known = subjects(earlier);
         !known.is_empty() && !subjects(self).is_subset(&known)

@@ -7,7 +7,7 @@ use apelora_api::{NewTarget, TargetKind};
 use apelora_delivery::{ATTEMPT_TIMEOUT, Attempt, Destination};
 use apelora_notify::{
     Choice, Content, Failure, FailureKind, HEARTBEAT_INTERVAL, Message, Topic, VERDICT_MARKS, Waiting,
-    after_attempt, choose,
+    after_attempt, choose, choose_oldest,
 };
 use apelora_store::{AttemptResult, Claim, Delivery, StoreError, StoredTarget};
 use futures_util::future::BoxFuture;
@@ -53,11 +53,7 @@ struct Next {
 }
 
 async fn next_message(app: &App, target: &StoredTarget, claim: &Claim) -> Result<Option<Next>, StoreError> {
-    let mut rows = app.store().waiting_messages(claim.target, &VERDICT_MARKS).await?;
-    if target.settings.kind == TargetKind::Pagerduty.as_str() {
-        // Its events keep their order, because a late `resolve` would close a newer alert.
-        rows.truncate(1);
-    }
+    let rows = app.store().waiting_messages(claim.target, &VERDICT_MARKS).await?;
     let mut messages: Vec<Option<Message>> =
         rows.iter().map(|row| serde_json::from_str(&row.message).ok()).collect();
     let queue: Vec<_> = std::iter::zip(&rows, &messages)
@@ -66,7 +62,13 @@ async fn next_message(app: &App, target: &StoredTarget, claim: &Claim) -> Result
             rejections: row.rejections,
         })
         .collect();
-    Ok(choose(&queue, claim.failures > 0).map(|Choice { next, rejections, outdated }| Next {
+    let choice = if target.settings.kind == TargetKind::Pagerduty.as_str() {
+        // Its events keep their order, because a late `resolve` would close a newer alert.
+        choose_oldest(&queue)
+    } else {
+        choose(&queue, claim.failures > 0)
+    };
+    Ok(choice.map(|Choice { next, rejections, outdated }| Next {
         seq: rows[next].seq,
         rejections,
         message: messages.swap_remove(next),
