@@ -20,6 +20,25 @@ const VARIABLE: &str = "_APELORA_COMPLETE";
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// zsh runs an installed file on the first Tab, so the file must also call the function that it registers.
 const ZSH_AUTOLOAD: &str = "\nif [[ $funcstack[1] == _apelora ]]; then $_comps[apelora] \"$@\"; fi\n";
+/// The start of the function in clap's script for bash.
+const BASH_FUNCTION: &str = "_clap_complete_apelora() {\n";
+/// Undoes bash's splitting at `=` and `:`, after which clap would take the pieces of a value for further arguments.
+const BASH_JOIN_WORDS: &str = r#"    local joined=() cursor index word previous=
+    for index in "${!COMP_WORDS[@]}"; do
+        word=${COMP_WORDS[index]}
+        if [[ $word == = && $previous == --* ]]; then
+            [[ $index != "$COMP_CWORD" ]] || joined+=("")
+            word=
+        elif [[ $word == [=:] || $previous == [=:] ]]; then
+            joined[${#joined[@]} - 1]+=$word
+        else
+            joined+=("$word")
+        fi
+        [[ $index != "$COMP_CWORD" ]] || cursor=$((${#joined[@]} - 1))
+        previous=$word
+    done
+    local COMP_WORDS=("${joined[@]}") COMP_CWORD=$cursor
+"#;
 
 pub(super) fn print(shell: Shell) -> Result<(), CommandError> {
     print_raw(&script(shell)?)
@@ -33,8 +52,12 @@ pub(super) fn script(shell: Shell) -> Result<String, CommandError> {
         .ok_or_else(|| CommandError::Failed(format!("there is no completion for {shell}")))?;
     let mut script = Vec::new();
     completer.write_registration(VARIABLE, "apelora", "apelora", "apelora", &mut script)?;
-    let ending = if shell == Shell::Zsh { ZSH_AUTOLOAD } else { "" };
-    Ok(format!("{}{ending}", String::from_utf8_lossy(&script)))
+    let script = String::from_utf8_lossy(&script);
+    Ok(match shell {
+        Shell::Bash => script.replacen(BASH_FUNCTION, &format!("{BASH_FUNCTION}{BASH_JOIN_WORDS}"), 1),
+        Shell::Zsh => format!("{script}{ZSH_AUTOLOAD}"),
+        _ => script.into_owned(),
+    })
 }
 
 /// If a shell has started this process for a completion, prints the candidates and exits.
@@ -53,7 +76,7 @@ fn with_candidates(command: Command, path: &str) -> Command {
 fn complete_arg(arg: Arg, path: &str) -> Arg {
     let placeholder = arg.get_value_names().and_then(<[_]>::first).map(ToString::to_string);
     let names: fn() -> Vec<String> = match (arg.get_id().as_str(), placeholder.as_deref()) {
-        ("member" | "members", _) => members,
+        ("member" | "members" | "incident", _) => members,
         ("node" | "nodes", _) => nodes,
         ("entry_type", _) if path.ends_with(" add") => {
             || entry_types::assertable().map(|it| it.name.to_owned()).collect()
@@ -118,23 +141,14 @@ fn client() -> Option<Client> {
 }
 
 fn typed_value(option: &str) -> Option<String> {
-    value_of(option, std::env::args_os().filter_map(|word| word.into_string().ok()))
+    let words: Vec<String> = std::env::args_os().filter_map(|word| word.into_string().ok()).collect();
+    value_of(option, &words)
 }
 
-/// Finds the value of `option` among `words`. bash splits a word at each `=` and `:`, so the pieces are joined again.
-fn value_of(option: &str, words: impl Iterator<Item = String>) -> Option<String> {
-    let is_break = |word: &str| !word.is_empty() && word.chars().all(|c| matches!(c, '=' | ':'));
-    let mut whole: Vec<String> = Vec::new();
-    let mut continues = false;
-    for word in words {
-        match whole.last_mut() {
-            Some(last) if continues || is_break(&word) => last.push_str(&word),
-            _ => whole.push(word.clone()),
-        }
-        continues = is_break(&word);
-    }
-    let attached = whole.iter().find_map(|word| word.strip_prefix(option)?.strip_prefix('='));
-    let following = || whole.iter().skip_while(|word| *word != option).nth(1).map(String::as_str);
+/// Finds the value of `option` among `words`.
+fn value_of(option: &str, words: &[String]) -> Option<String> {
+    let attached = words.iter().find_map(|word| word.strip_prefix(option)?.strip_prefix('='));
+    let following = || words.iter().skip_while(|word| *word != option).nth(1).map(String::as_str);
     attached.or_else(following).map(str::to_owned)
 }
 
@@ -143,10 +157,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_endpoint_is_found_however_the_shell_splits_it() {
-        for line in ["--endpoint http://h:1 s", "--endpoint=http://h:1 s", "--endpoint = http : //h : 1 s"] {
-            let words = line.split(' ').map(str::to_owned);
-            assert_eq!(value_of("--endpoint", words).as_deref(), Some("http://h:1"), "{line}");
+    fn an_endpoint_is_found_in_both_spellings() {
+        for line in ["--endpoint http://h:1 s", "--endpoint=http://h:1 s"] {
+            let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
+            assert_eq!(value_of("--endpoint", &words).as_deref(), Some("http://h:1"), "{line}");
         }
     }
 

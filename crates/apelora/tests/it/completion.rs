@@ -49,6 +49,12 @@ fn commands_settings_and_hold_types_need_no_server() {
 }
 
 #[test]
+fn a_value_that_bash_has_split_counts_as_one_argument() {
+    assert_eq!(complete("apelora hold list --endpoint = http : //h : 1 --ty"), "--type");
+    assert_eq!(complete("apelora hold list --type = le"), "legacy legal_hold");
+}
+
+#[test]
 fn members_and_nodes_come_from_the_server() {
     let demo = Shell::start("");
     let complete = |line: &str| {
@@ -57,12 +63,14 @@ fn members_and_nodes_come_from_the_server() {
     };
     assert_eq!(complete("apelora member show s"), "s1 s2 s3 s4\n");
     assert_eq!(complete("apelora hold list rack3"), "rack3-n1 rack3-n2 rack3-n3 rack3-n4\n");
+    assert_eq!(complete("apelora member show --format = json s"), "s1 s2 s3 s4\n");
 }
 
 #[test]
 fn a_server_that_does_not_answer_gives_no_candidate_and_no_message() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let line = format!("apelora member show --endpoint http://{} s", listener.local_addr().unwrap());
+    let port = listener.local_addr().unwrap().port();
+    let line = format!("apelora member show --endpoint http : //127.0.0.1 : {port} s");
     assert_eq!(complete(&line), "");
     listener.set_nonblocking(true).unwrap();
     assert!(listener.accept().is_ok(), "the typed endpoint is asked");
