@@ -14,7 +14,7 @@ pub(crate) fn card(viewer: &Viewer, settings: &Settings, permissions: SettingsPe
     let dry_run = settings.next_dry_run.or(leader.dry_run).filter(|_| leader.current);
     html! {
         section #protection.card {
-            h2 { "Protection" }
+            h2 { "High availability" }
             p {
                 @match dry_run {
                     Some(false) => {

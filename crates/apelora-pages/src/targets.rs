@@ -63,7 +63,7 @@ fn row(clock: PageTime, target: &Target, permissions: SettingsPermissions) -> Ma
                     (None, Some(at)) => { (badge(Tone::Fine, "Delivered")) " " (clock.age(at)) " ago" }
                     (None, None) => span.quiet { "nothing yet" },
                 }
-                @if target.waiting > 0 { span.below.quiet { (count(target.waiting as usize, "message")) " waiting" } }
+                @if target.waiting > 0 { span.below.quiet { (count(target.waiting as usize, "notification")) " waiting" } }
             }
             td {
                 form.actions method="post" {

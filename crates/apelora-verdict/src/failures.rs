@@ -1,6 +1,8 @@
 //! Answers whether anything is down now: servers that have failed or are in planned work, and their instances.
 
-use apelora_api::{Activity, Advice, Finding, FindingCode as Code, FindingKind, Level, NetworkLease};
+use apelora_api::{
+    Activity, Advice, Finding, FindingCode as Code, FindingKind, Level, NetworkLease, ServerState,
+};
 use apelora_fencing::ReasonCode;
 use apelora_status::Product;
 use apelora_status::condition::{CHECK_SERVER, MemberState, inspection_hint, persistent_reason_text};
@@ -256,6 +258,7 @@ fn planned_work(server: &Server<'_>, down: &Names) -> Draft {
         _ if server.is_off() => "is fenced",
         MemberState::Evacuated => "is evacuated",
         _ if server.runs() => "has a power lock, so it would not be powered off",
+        _ if server.shown_state() == ServerState::OfflineLocked => "is offline",
         _ => "is unreachable",
     };
     // The instances of an evacuated server are not expected to be on it.

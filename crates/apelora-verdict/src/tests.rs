@@ -599,7 +599,7 @@ fn a_locked_server_that_reboots_is_planned_work_until_it_takes_too_long() {
         false,
         "0 of 4 servers are protected. s2 is in planned maintenance. web is down meanwhile.",
     );
-    assert!(cluster.verdict().findings[0].sentence.ends_with("is unreachable. web is down meanwhile."));
+    assert!(cluster.verdict().findings[0].sentence.ends_with("is offline. web is down meanwhile."));
     cluster.member("s2").status.condition = condition(MemberState::Locked, true);
     cluster.assert(2, true, "s2 is offline and locked. web is down. Action required.");
 }

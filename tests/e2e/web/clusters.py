@@ -84,8 +84,8 @@ def large_cluster():
         page.set_viewport_size(PHONE)
         expect(page.locator("#affected")).to_be_in_viewport(ratio=1)
         expect(page.locator("h1")).to_have_text(
-        "s017 and s042 are fenced (BMC power-off). No instance is down. Action required, but not urgent."
-    )
+            "s017 and s042 are fenced (BMC power-off). No instance is down. Action required, but not urgent."
+        )
         page.goto("/ui/capacity?fails=s001")
         expect(page.locator(".memory li").nth(1)).to_contain_text("Takes")
         looks_good(page, SHOTS / "capacity-50")

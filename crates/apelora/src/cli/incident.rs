@@ -20,7 +20,7 @@ pub(crate) enum IncidentCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Show a failure: its steps, who was told, and how long each instance was down.
+    /// Show a failure: its steps, who was notified, and how long each instance was down.
     Show {
         /// The incident's id, or a member's name or `@cluster` for its latest incident
         incident: String,

@@ -40,9 +40,11 @@ pub(super) fn render(list: &Members, status: Option<&Status>, max_width: Option<
     // A healthy member is listed too if its sentence says more, as for one that is Blocked.
     let says_more =
         |member: &&Member| status.is_none() || member.condition.sentence != MemberState::Healthy.as_str();
+    // The heading must not contradict the headline, which allows a passing problem some time.
+    let requires_action = status.is_none_or(|status| status.needs_person);
     let (urgent, others): (Vec<_>, Vec<_>) = groups(list.members.iter().filter(says_more))
         .into_iter()
-        .partition(|group| group.condition.needs_person);
+        .partition(|group| requires_action && group.condition.needs_person);
     let describe = |group: &Group<'_>| format!("{}: {}.", group.members.join(", "), group.condition.sentence);
     let locks = list.members.iter().flat_map(|member| {
         member_work::describe_work_locks(member).map(|lock| format!("{} {lock}", member.name))

@@ -33,7 +33,11 @@ def planned_work(site: Site) -> None:
         before = settings(site)
         expect(work(site, "start m1 --reason fans"), 0, "m1 is locked for you")
         expect(
-            work(site, EVACUATE), 0, "m1 is locked", "Running on other servers: work-web on m2.", "STOPPED on m3: work-stay."
+            work(site, EVACUATE),
+            0,
+            "m1 is locked",
+            "Running on other servers: work-web on m2.",
+            "STOPPED on m3: work-stay.",
         )
         equal((site.runs_elsewhere(web, "m3"), stay.where()), ("m2", []), "where they run during the work")
         equal(settings(site), before, "the settings of the locked member")

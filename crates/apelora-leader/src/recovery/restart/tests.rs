@@ -144,8 +144,8 @@ fn an_instance_that_ends_by_itself_is_started_three_times() {
 #[test]
 fn an_instance_that_somebody_else_moved_is_left_to_them() {
     for (step, member, detail) in [
-        (RestartStep::Planned, "s3", "somebody moved it to s3; it is left to them"),
-        (RestartStep::Starting, "s3", "somebody moved it to s3; it is left to them"),
+        (RestartStep::Planned, "s3", "it was moved to s3 manually; Apelora leaves it there"),
+        (RestartStep::Starting, "s3", "it was moved to s3 manually; Apelora leaves it there"),
         (RestartStep::Starting, "s1", "somebody moved it back to s1; it is left to them"),
     ] {
         assert_eq!(

@@ -19,12 +19,10 @@ fn play(seed: u64, verbose: bool) -> (Night, bool) {
     let mut rng = Rng::new(seed);
     let (members, count) = (rng.range(3..11) as usize, rng.range(40..101) as usize);
     let site = Site::new(members, &mut rng, true);
-    let guest = |number: usize| Guest {
-        faults_left: u8::from(rng.once_in(10)),
-        ..Guest::new(&format!("i{number:03}"), FAILED, &site)
-    };
-    let guests =
-        Guests { workload: Workload::Rough, ..Guests::plain(&site, (0..count).map(guest).collect(), 1_000) };
+    let guest = |number: usize| Guest::new(&format!("i{number:03}"), FAILED, &site);
+    let mut guests = Guests::plain(&site, (0..count).map(guest).collect(), 1_000);
+    guests.workload = Workload::Rough;
+    guests.all.iter_mut().for_each(|guest| guest.faults_left = rng.once_in(10).into());
     let failure = rng.pick(&[Fault::Hang, Fault::PowerLoss { with_bmc: false }]);
     let pause = rng.range(30_000..90_000);
     let interruption = rng.pick(&[Fault::Kill, Fault::Suspend(pause), Fault::Database(pause)]);
@@ -69,7 +67,7 @@ fn every_instance_starts_exactly_once() {
 }
 
 #[test]
-#[ignore = "prints the events of the run that APELORA_NIGHT names"]
+#[ignore = "prints the events of the run that APELORA_NIGHT names: on demand"]
 fn one() {
     tell(&play(chosen_seeds(0, 1).start, true).0);
 }
