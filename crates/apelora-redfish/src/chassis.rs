@@ -16,7 +16,7 @@ use crate::rights::own_path;
 /// The collection of managers, for a system that links none.
 const MANAGERS: &str = "/redfish/v1/Managers";
 /// Maximum number of chassis, and of managers, that are read. Every recorded system links one at most.
-const MAX_LINKS: usize = 8;
+pub(crate) const MAX_LINKS: usize = 8;
 
 /// The chassis and managers that a system links.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl SystemLinks {
 }
 
 /// Some firmware has a single link instead of a list, or bare strings instead of links.
-fn link_list(list: &Value) -> Vec<String> {
+pub(crate) fn link_list(list: &Value) -> Vec<String> {
     let links = match list {
         Value::Null => &[],
         Value::Array(links) => links.as_slice(),
@@ -121,15 +121,7 @@ impl LinkReader<'_> {
     /// Fails with the cause if a manager that may be OpenBMC cannot be read.
     pub(crate) async fn firmware(&mut self, links: &SystemLinks) -> Result<Firmware, String> {
         let unreadable = |error| format!("its manager cannot be read ({})", cause(&error));
-        let mut paths = links.managers.clone();
-        if paths.is_empty() {
-            paths = match self.get::<Value>(MANAGERS).await {
-                Ok(collection) => link_list(&collection["Members"]),
-                // OpenBMC always has this collection.
-                Err(RedfishError::Status { status: 404 | 405 | 501, .. }) => Vec::new(),
-                Err(error) => return Err(unreadable(error)),
-            };
-        }
+        let paths = self.manager_paths(links).await.map_err(unreadable)?;
         let mut result = Ok(Firmware::Other);
         for path in paths.iter().take(MAX_LINKS) {
             match self.get::<Value>(path).await {
@@ -141,7 +133,25 @@ impl LinkReader<'_> {
         result
     }
 
-    async fn get<T: DeserializeOwned>(&mut self, link: &str) -> Result<T, RedfishError> {
+    /// Returns the body of the system's first manager; `None` if it has none, or that cannot be read.
+    pub(crate) async fn manager(&mut self, links: &SystemLinks) -> Option<Value> {
+        let paths = self.manager_paths(links).await.ok()?;
+        self.get(paths.first()?).await.ok()
+    }
+
+    async fn manager_paths(&mut self, links: &SystemLinks) -> Result<Vec<String>, RedfishError> {
+        if !links.managers.is_empty() {
+            return Ok(links.managers.clone());
+        }
+        match self.get::<Value>(MANAGERS).await {
+            Ok(collection) => Ok(link_list(&collection["Members"])),
+            // OpenBMC always has this collection.
+            Err(RedfishError::Status { status: 404 | 405 | 501, .. }) => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(crate) async fn get<T: DeserializeOwned>(&mut self, link: &str) -> Result<T, RedfishError> {
         let path = own_path(link).ok_or(RedfishError::ForeignMember)?;
         if let Some(&(_, status)) = self.refused.iter().find(|(refused, _)| refused == path) {
             return Err(RedfishError::Auth { status, message: None, offers_basic: true });

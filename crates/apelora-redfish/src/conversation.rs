@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::chassis::{ChassisReport, LinkReader};
 use crate::connection::BmcConnection;
+use crate::description::Description;
 use crate::resource::{ReadingId, parse_system};
 use crate::{
     NotSent, PowerState, RedfishError, ResetAnswer, ResetRights, SendReport, SystemChoice, SystemPath,
@@ -44,6 +45,8 @@ pub struct Conversation {
     has_fresh_reading: bool,
     may_have_sent: bool,
     vendor: Option<&'static str>,
+    /// The system's part of the description, from the first reading.
+    description: Description,
     /// The linked resources that the account may not read, with the status of the refusal.
     refused: Vec<(String, u16)>,
 }
@@ -76,11 +79,7 @@ impl Conversation {
         deadline: Instant,
     ) -> Result<Self, RedfishError> {
         static NEXT_ID: AtomicU64 = AtomicU64::new(1);
-        let authorization = credentials::basic(&target.user, password)?;
-        let (endpoint, trust) = (target.endpoint.clone(), target.trust.clone());
-        let mut connection =
-            BmcConnection::new(Peer { dial, endpoint, trust, identity: None, limits: LIMITS }, authorization);
-        connection.http.ready(deadline).await?;
+        let mut connection = connect(dial, target, password, deadline).await?;
         let system = match &target.system {
             SystemChoice::Path(path) => path.clone(),
             SystemChoice::ByUuid(uuid) => discovery::find(&mut connection, *uuid, deadline).await?,
@@ -94,6 +93,7 @@ impl Conversation {
             has_fresh_reading: false,
             may_have_sent: false,
             vendor: None,
+            description: Description::default(),
             refused: Vec::new(),
         })
     }
@@ -142,6 +142,7 @@ impl Conversation {
         self.last_reading.count += 1;
         if self.last_reading.count == 1 {
             self.vendor = vendor::detect(&body);
+            self.description = Description::of_system(&body, &self.connection);
         }
         self.has_fresh_reading = true;
         Ok(SystemReading {
@@ -171,6 +172,12 @@ impl Conversation {
         deadline: Instant,
     ) -> Result<Firmware, String> {
         self.link_reader(deadline).firmware(&reading.links).await
+    }
+
+    /// Returns the make and model of the system, and reads those of its manager. What cannot be read is left out.
+    pub async fn describe(&mut self, reading: &SystemReading, deadline: Instant) -> Description {
+        let manager = self.link_reader(deadline).manager(&reading.links).await.unwrap_or_default();
+        self.description.clone().with_manager(&manager, &self.connection)
     }
 
     fn link_reader(&mut self, deadline: Instant) -> LinkReader<'_> {
@@ -273,6 +280,21 @@ impl std::fmt::Debug for Conversation {
         // Omit the system's path: a discovered path comes from the BMC and might echo the credentials.
         f.debug_struct("Conversation").field("may_have_sent", &self.may_have_sent).finish_non_exhaustive()
     }
+}
+
+/// Connects to the BMC of `target`, and verifies its certificate.
+pub(crate) async fn connect(
+    dial: Arc<dyn Dial>,
+    target: &Target,
+    password: &SecretString,
+    deadline: Instant,
+) -> Result<BmcConnection, RedfishError> {
+    let authorization = credentials::basic(&target.user, password)?;
+    let (endpoint, trust) = (target.endpoint.clone(), target.trust.clone());
+    let mut connection =
+        BmcConnection::new(Peer { dial, endpoint, trust, identity: None, limits: LIMITS }, authorization);
+    connection.http.ready(deadline).await?;
+    Ok(connection)
 }
 
 /// Classifies an incomplete answer by its HTTP status, if that was received.

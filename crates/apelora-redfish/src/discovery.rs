@@ -9,7 +9,7 @@ use crate::system_path::SYSTEMS;
 use crate::{RedfishError, SystemPath};
 
 /// Maximum number of systems that are searched.
-const MAX_SYSTEMS: usize = 16;
+pub(crate) const MAX_SYSTEMS: usize = 16;
 
 /// Returns the path of the BMC's system whose UUID is `expected`.
 ///

@@ -1,6 +1,7 @@
 //! Errors from connecting to or reading a BMC, with advice for the operator.
 
 use apelora_fencing::ReasonCode;
+use apelora_fencing::identity::SystemUuid;
 use apelora_http::{Cause, HttpError, TlsRefusal, in_brackets};
 use uuid::Uuid;
 
@@ -105,7 +106,7 @@ pub enum RedfishError {
     #[error("the BMC lists a system which is not at /redfish/v1/Systems: configure the path of the system")]
     ForeignMember,
     /// None of the BMC's systems has the expected UUID.
-    #[error("none of the BMC's systems has the UUID {expected}, it has {}: check address and UUID of the mapping", format_systems(.found))]
+    #[error("none of the BMC's systems has the UUID {expected}, it has {}", format_systems(.found))]
     UuidNotFound {
         /// The expected UUID.
         expected: Uuid,
@@ -142,6 +143,11 @@ impl RedfishError {
             Self::ForeignMember => ReasonCode::TargetForeign,
             Self::UuidNotFound { found: seen, .. } if seen.iter().all(|(_, uuid)| uuid.is_none()) => {
                 ReasonCode::UuidMissing
+            }
+            Self::UuidNotFound { found, .. }
+                if found.iter().filter_map(|(_, uuid)| uuid.as_deref()).all(is_placeholder) =>
+            {
+                ReasonCode::UuidInvalid
             }
             Self::UuidNotFound { .. } => ReasonCode::UuidMismatch,
             Self::Ambiguous(_) => ReasonCode::UuidAmbiguous,
@@ -216,8 +222,15 @@ fn status_remedy(status: u16) -> &'static str {
     }
 }
 
+fn is_placeholder(uuid: &str) -> bool {
+    uuid.parse().is_ok_and(SystemUuid::is_placeholder)
+}
+
 fn format_systems(found: &[(SystemPath, Option<String>)]) -> String {
-    let systems = found.iter().map(|(path, uuid)| format!("{} at {path}", uuid.as_deref().unwrap_or("none")));
+    let systems = found.iter().map(|(path, uuid)| match uuid.as_deref() {
+        Some(uuid) if is_placeholder(uuid) => format!("the placeholder {uuid} at {path}"),
+        uuid => format!("{} at {path}", uuid.unwrap_or("none")),
+    });
     systems.collect::<Vec<_>>().join(", ")
 }
 

@@ -221,6 +221,9 @@ impl RedfishBmc {
     }
 
     fn read(state: &RedfishState, path: &str) -> FullResponse {
+        if let Some((status, body)) = state.resources.get(path) {
+            return FullResponse::json(*status, body);
+        }
         if path == "/redfish/v1" {
             let systems = json!({ "@odata.id": "/redfish/v1/Systems" });
             return FullResponse::json(200, &json!({ "@odata.id": "/redfish/v1/", "Systems": systems }));
@@ -229,9 +232,6 @@ impl RedfishBmc {
             let members: Vec<Value> =
                 state.systems.iter().map(|system| json!({ "@odata.id": system.path })).collect();
             return FullResponse::json(200, &json!({ "@odata.id": path, "Members": members }));
-        }
-        if let Some((status, body)) = state.resources.get(path) {
-            return FullResponse::json(*status, body);
         }
         let fault = state.fault.clone();
         let now = Instant::now();

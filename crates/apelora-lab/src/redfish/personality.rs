@@ -40,7 +40,7 @@ impl Personality {
         let mut resources = vec![
             (ACCOUNTS.to_owned(), json!({ "Members": [{ "@odata.id": account }] })),
             (account, json!({ "UserName": user, "RoleId": "Operator" })),
-            (MANAGER.to_owned(), json!({ "Name": "Manager" })),
+            (MANAGER.to_owned(), json!({ "Name": "Manager", "Model": "Lab BMC", "FirmwareVersion": "1.10" })),
         ];
         if self == Self::Supermicro {
             let types = json!({ "Name": "ResetType", "AllowableValues": ["On", "ForceOff"] });
@@ -64,7 +64,8 @@ impl Personality {
             body["Actions"] = json!({ "#ComputerSystem.Reset": reset });
             (path, body)
         };
-        let made_by = |vendor: &str, uuid: &str| json!({ "Manufacturer": vendor, "UUID": uuid });
+        let made_by =
+            |vendor: &str, uuid: &str| json!({ "Manufacturer": vendor, "Model": "Lab server", "UUID": uuid });
         let mut systems = match self {
             Self::Dell => {
                 vec![server("System.Embedded.1", made_by("Dell", "1ab00001-7e57-4000-8000-00000000000a"))]

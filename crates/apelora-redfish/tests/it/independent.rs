@@ -1,4 +1,4 @@
-//! Tests the simulated BMC with clients in other languages: `fence_redfish` and `scripts/record-bmc`.
+//! Tests the simulated BMC with a client in another language: `fence_redfish`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -9,10 +9,9 @@ use apelora_lab::redfish::{
     CertificatePlan, FullResponse, Handler, HttpReply, HttpsServer, ListenerHandle, Personality,
     ReceivedRequest, RedfishBmc, RedfishFault, RedfishPower, TlsVersion,
 };
-use apelora_redfish::{Conversation, Endpoint, fetch_certificate};
+use apelora_redfish::{Conversation, Endpoint};
 use serde_json::json;
 
-use crate::recordings::replay;
 use crate::support::{PASSWORD, USER, authority, ca_file, path, soon, target};
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -97,63 +96,4 @@ async fn a_redirect_elsewhere_fools_fence_redfish_and_not_this_client() {
     assert_eq!(conversation.read(soon()).await.unwrap_err().reason().as_str(), "redirect");
     assert_eq!(liar.stats().connections(), 1);
     assert_eq!(mapped.handler().power(0), Some(RedfishPower::On));
-}
-
-/// A recording made by `scripts/record-bmc` can be replayed and contains no private data.
-#[tokio::test]
-#[ignore = "needs python3: scripts/suites/redfish"]
-async fn a_bmc_is_recorded_anonymised_and_replayed() {
-    let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR"));
-    let uuid = "5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27";
-    for personality in Personality::ALL {
-        let (server, listening) = listening(bmc(personality)).await;
-        server.handler().set_uuid(0, uuid);
-        let (map, ca) = (folder.join(format!("record-{personality:?}.json")), ca_file(authority().pem()));
-        let endpoint = Endpoint::https(&listening.address().to_string()).unwrap();
-        let pin = fetch_certificate(&endpoint, soon()).await.unwrap().fingerprint();
-        for trust in [json!({"ca_file": ca}), json!({"certificate_sha256": pin})] {
-            let mut entry = json!({"provider": "redfish", "address": listening.address().to_string(), "user": USER,
-                "secret": "APELORA_BMC_SECRET_S1", "uuid": uuid});
-            entry.as_object_mut().unwrap().extend(trust.as_object().unwrap().clone());
-            std::fs::write(&map, json!({"members": {"s1": entry}}).to_string()).unwrap();
-            let recorded = record(&map).await;
-            let text = String::from_utf8(recorded.stdout).unwrap();
-            assert!(
-                recorded.status.success(),
-                "{personality:?}: {}",
-                String::from_utf8_lossy(&recorded.stderr)
-            );
-            assert!(
-                !text.contains(uuid) && !text.contains(PASSWORD) && !text.contains("127.0.0.1"),
-                "{text}"
-            );
-            let body = serde_json::from_str(&text).unwrap();
-            assert!(!text.contains("LAB4711X"), "the serial number is also part of paths: {text}");
-            replay(&body).await.unwrap();
-            let links_chassis = personality != Personality::Cray;
-            assert_eq!(body["chassis"][0]["PowerState"].is_string(), links_chassis, "{text}");
-            assert_eq!(body["managers"][0].is_object(), links_chassis, "{text}");
-            assert_eq!(
-                body["reset_action_info"].to_string().contains("ForceOff"),
-                personality == Personality::Supermicro
-            );
-        }
-        assert_eq!(server.handler().resets(), 0);
-
-        // The script sends no request if the BMC's certificate does not match the pin.
-        let other = format!(r#""certificate_sha256":"{}""#, "00".repeat(32));
-        let text = std::fs::read_to_string(&map).unwrap();
-        std::fs::write(&map, text.replace(&format!(r#""certificate_sha256":"{pin}""#), &other)).unwrap();
-        let before = server.stats().requests();
-        let refused = record(&map).await;
-        assert!(String::from_utf8_lossy(&refused.stderr).contains("nothing was sent"), "{refused:?}");
-        assert_eq!(server.stats().requests(), before);
-    }
-}
-
-async fn record(map: &std::path::Path) -> Output {
-    let mut command = Command::new("python3");
-    command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/record-bmc")).arg(map).arg("s1");
-    command.env("APELORA_BMC_SECRET_S1", PASSWORD);
-    tokio::task::spawn_blocking(move || command.output().expect("python3")).await.unwrap()
 }

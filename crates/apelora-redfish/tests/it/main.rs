@@ -21,5 +21,6 @@ mod rights;
 #[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
 mod secrets;
 mod support;
+mod survey;
 #[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
 mod tls;

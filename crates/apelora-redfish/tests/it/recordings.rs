@@ -94,7 +94,7 @@ pub(crate) async fn replay(recording: &Value) -> Result<Vec<String>, String> {
 }
 
 fn no_recording(why: &str) -> String {
-    format!("is not a recording of scripts/record-bmc: {why}")
+    format!("is not a recording of `apelora bmc record`: {why}")
 }
 
 fn list(value: &Value) -> &[Value] {
