@@ -1,6 +1,8 @@
 //! Checks BMCs for `apelora bmc check`: identity, power state, speed, and the right to switch off.
 
 mod hardware;
+mod recording;
+mod unmapped;
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -13,7 +15,8 @@ use apelora_fencing::restart_plan::Health;
 use apelora_fencing::time::millis;
 use apelora_fencing::{MemberName, ReasonCode, Ticket};
 use apelora_http::CertificateSummary;
-use apelora_leader::event::{BmcError, SessionMode, Target};
+pub use apelora_leader::event::Target;
+use apelora_leader::event::{BmcError, SessionMode};
 use apelora_maintenance::json::format_iso;
 use apelora_status::text::{Describe as _, ReasonText as _};
 use futures_util::future::BoxFuture;
@@ -25,12 +28,17 @@ use tokio::time::{Instant, timeout_at};
 pub use crate::provider::Unverified;
 use crate::provider::{Providers, SessionDetails, explain_maas};
 pub use hardware::ReportedHardware;
+pub use recording::{BmcRecording, record};
+pub use unmapped::{check_unmapped, unmapped_target};
 
 /// Number of BMCs that are checked at the same time.
 pub(crate) const CONCURRENT_CHECKS: usize = 8;
 
 /// A reading is slow if it takes more than this share of its time limit: 5 s of 35 s.
 const SLOW_READING_DIVISOR: u32 = 7;
+
+/// Time limit for reading the model and firmware, which no power-off needs.
+const DESCRIPTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How many days before a certificate expires the BMC check starts to warn about it.
 const EXPIRES_SOON_DAYS: i64 = 30;
@@ -53,6 +61,18 @@ pub struct CheckRow {
     pub advice: Vec<String>,
     /// The server's vendor, if recognised. Set only for Redfish BMCs.
     pub vendor: Option<String>,
+    /// The server's manufacturer as the BMC spells it (Redfish). Like the next three, it is untrusted text.
+    #[serde(default)]
+    pub manufacturer: Option<String>,
+    /// The server's model (Redfish).
+    #[serde(default)]
+    pub model: Option<String>,
+    /// The BMC's own model (Redfish).
+    #[serde(default)]
+    pub bmc_model: Option<String>,
+    /// The BMC's firmware version (Redfish).
+    #[serde(default)]
+    pub firmware: Option<String>,
     /// The path of the server's `ComputerSystem` resource (Redfish).
     pub system: Option<String>,
     /// The identity that the BMC reports.
@@ -157,6 +177,10 @@ impl CheckRow {
             unverified: Vec::new(),
             advice: Vec::new(),
             vendor: None,
+            manufacturer: None,
+            model: None,
+            bmc_model: None,
+            firmware: None,
             system: None,
             reported: None,
             own_uuid: None,
@@ -284,6 +308,9 @@ pub fn check_target<'a>(
                     }
                 }
                 add_details(&mut row, target, details, now);
+                let found = session.describe(deadline.min(Instant::now() + DESCRIPTION_TIMEOUT)).await;
+                (row.manufacturer, row.model) = (found.manufacturer, found.model);
+                (row.bmc_model, row.firmware) = (found.bmc_model, found.firmware);
                 session.close().await;
             }
         }

@@ -53,8 +53,8 @@ pub(crate) use setup::{ProductName, SetupArgs};
 pub(crate) use status::{InstanceCommand, StatusArgs, SwitchArgs};
 pub(crate) use user::{LoginArgs, UserCommand, UserFileArgs};
 pub(crate) use worker::{
-    BmcAddArgs, BmcAnswerArgs, BmcCertificateArgs, BmcCheckArgs, BmcMapArgs, LeaseCommand, MapProvider,
-    WorkerArgs,
+    BmcAddArgs, BmcAnswerArgs, BmcCertificateArgs, BmcCheckArgs, BmcMapArgs, BmcRecordArgs, LeaseCommand,
+    MapProvider, UnmappedBmcArgs, WorkerArgs,
 };
 
 use crate::config::{GatewayOptions, ServerOptions};
@@ -98,7 +98,7 @@ pub(crate) enum Command {
     /// Serve the pages and the API over HTTPS on all hosts.
     #[command(subcommand)]
     Https(HttpsCommand),
-    /// Hand the configuration to the other hosts, and install theirs. It runs as root.
+    /// Replicate the shared configuration between hosts. It runs as root.
     Agent,
     /// Serve the Bare Metal API and the cluster API.
     Server(ConfigArgs<ServerOptions>),
@@ -178,8 +178,8 @@ pub(crate) enum Command {
     Settings(Box<SettingsCommand>),
     /// Write one file for a bug report, without secrets.
     ///
-    /// It has the versions, the status, the settings, the latest decisions and this host's logs. Run it as root. A part
-    /// that fails is noted in the file.
+    /// It has the versions, the status, the settings, the BMC checks, the latest incidents and decisions, and this host's
+    /// logs. Run it as root. A part that fails is noted in the file.
     Report {
         /// The file, which must not exist [default: apelora-report-HOST-TIME.txt]
         file: Option<PathBuf>,

@@ -313,9 +313,12 @@ impl Configuration for BmcCheckOptions {
     }
 
     fn build(values: &RawValues) -> Result<Self, UsageError> {
-        values
-            .text(BmcSettings::bmc_map())
-            .map_err(|error| UsageError::new(format_args!("{error}, or run `apelora setup` as root")))?;
+        values.text(BmcSettings::bmc_map()).map_err(|error| {
+            UsageError::new(format_args!(
+                "{error}, or run `apelora setup` as root. `apelora bmc check --address ADDRESS --user NAME` needs no \
+                 BMC map"
+            ))
+        })?;
         let bmcs = BmcSettings::build(values)?;
         Ok(Self { bmcs, incus: IncusConfig::build(values), log: LogSettings::build(values)? })
     }

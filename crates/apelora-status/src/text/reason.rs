@@ -207,7 +207,7 @@ reason_texts! {
         "Store it with `apelora bmc add MEMBER` on the worker's host.";
     Credential,
         "The BMC rejected the user, the password or the role.",
-        "Check the account on the BMC: it must be enabled and may need the operator role, and the BMC must allow basic authentication. `apelora bmc add MEMBER` stores another password.";
+        "Check the account on the BMC: it must be enabled and may need the operator role, and the BMC must allow basic authentication. `apelora bmc add MEMBER` stores another password. HTTP 403 can also mean that Redfish needs a licence: then use IPMI, with `apelora bmc add MEMBER --address ipmi://ADDRESS`.";
     PasswordChangeRequired,
         "The BMC demands a new password for the account.",
         "Change the password once on the BMC, then store it with `apelora bmc add MEMBER`.";
@@ -222,16 +222,16 @@ reason_texts! {
         "Update the BMC's firmware or use Redfish.";
     Protocol,
         "The BMC's answer violates the protocol.",
-        "Update the BMC's firmware; `apelora bmc check` shows the answer's form.";
+        "Update the BMC's firmware, or use the other protocol (Redfish or IPMI).";
     UuidMissing,
         "The BMC reports no system UUID.",
-        "The BMC may still be starting, and the worker tries again. Only if this BMC has never reported a UUID, use the other provider.";
+        "The BMC may still be starting. If this lasts for ten minutes, restart the BMC. If it never reports a UUID, try the other protocol (Redfish or IPMI). Otherwise it cannot be used, and only a lease or a manual confirmation can fence the server.";
     UuidInvalid,
         "The BMC reports a system UUID that is malformed or a placeholder.",
-        "Have the vendor's tool write the board's UUID.";
+        "Write a UUID to the board with the vendor's tool, and restart the BMC. Or try the other protocol (Redfish or IPMI). Otherwise this BMC cannot be used, and only a lease or a manual confirmation can fence the server.";
     UuidMismatch,
         "The BMC belongs to another server: its system UUID is not the mapped one.",
-        "Correct address or UUID in the BMC map; `apelora bmc check` prints what the BMC reports.";
+        "Correct the address or the UUID in the BMC map; `apelora bmc check` prints what the BMC reports. If the right BMC reports another UUID than its server, try the other protocol (Redfish or IPMI).";
     UuidAmbiguous,
         "Several systems behind this BMC report the mapped UUID.",
         "Name the system's path in the BMC map.";
@@ -265,7 +265,7 @@ reason_texts! {
         "Name the system's path in the BMC map; report it to the vendor.";
     HttpStatus,
         "The BMC answered a read request with an error.",
-        "The BMC may be busy or still starting, and the worker tries again. If this lasts, Redfish may be disabled on the BMC; `apelora bmc check` shows the status.";
+        "The BMC may be busy or still starting, and the worker tries again. If this lasts, enable Redfish on the BMC or use IPMI; `apelora bmc check` shows the status.";
     Redirect,
         "The BMC redirected the request, and Apelora never follows redirects.",
         "Put the final address and path into the BMC map.";
@@ -301,7 +301,7 @@ reason_texts! {
         "Correct ca_file in the BMC map: a PEM file with an absolute path that the worker can read.";
     Tls,
         "No secure connection to the BMC could be made.",
-        "`apelora bmc check` names the cause: the port, the certificate's form, or a TLS version that is too old.";
+        "Correct the port, create a new certificate, or update firmware whose TLS is too old; `apelora bmc check` names the cause. Otherwise use IPMI.";
     LabCommand,
         "The lab's command failed.",
         "Run `limactl list` on the worker's host.";

@@ -42,6 +42,7 @@ use crate::secret::SecretSource;
 pub(crate) use error::transient_error;
 pub(crate) use maas::explain as explain_maas;
 pub use redfish::fetch_certificate;
+pub(crate) use redfish::survey::replace_texts;
 pub use rights::Unverified;
 pub(crate) use session_details::SessionDetails;
 pub use settings::ProviderSettings;
@@ -361,6 +362,14 @@ impl ProviderSession {
             ProtocolSession::Lima(_) => SessionDetails { requests: 1, ..SessionDetails::default() },
         };
         SessionDetails { obstacle: details.obstacle.or_else(|| self.obstacle.clone()), ..details }
+    }
+
+    /// Reads the make, model and firmware of the server. Only Redfish provides them.
+    pub(crate) async fn describe(&mut self, deadline: Instant) -> apelora_redfish::Description {
+        match &mut self.session {
+            ProtocolSession::Redfish(session) => session.describe(deadline).await,
+            _ => apelora_redfish::Description::default(),
+        }
     }
 
     /// Returns when the BMC's certificate expires, in seconds since the Unix epoch.

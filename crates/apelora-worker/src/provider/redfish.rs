@@ -1,6 +1,7 @@
 //! The Redfish provider: adapts [`apelora_redfish`] to BMC map entries, reason codes and readings.
 
 mod chassis;
+pub(super) mod survey;
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,8 +15,8 @@ use apelora_fencing::proof::{Reported, SendAnswer};
 use apelora_http::CertificateSummary;
 use apelora_leader::event::{BmcError, Target};
 use apelora_redfish::{
-    Conversation, Dial, Endpoint, Finding, NoReset, RedfishError, ReportedUuid, ResetAnswer, SendReport,
-    SystemChoice, SystemPath, Trust,
+    Conversation, Description, Dial, Endpoint, Finding, NoReset, RedfishError, ReportedUuid, ResetAnswer,
+    SendReport, SystemChoice, SystemPath, Trust,
 };
 use futures_util::future::BoxFuture;
 use secrecy::SecretString;
@@ -137,6 +138,19 @@ impl RedfishSession {
             }
         }
         Ok(Some(rights))
+    }
+
+    /// Reads the make, model and firmware. They are all missing unless the latest reading succeeded.
+    pub(super) async fn describe(&mut self, deadline: Instant) -> Description {
+        let Some(reading) = &self.latest else { return Description::default() };
+        let found = self.client.describe(reading, deadline).await;
+        let redacted = |text: Option<String>| text.map(|text| self.redactor.text(text));
+        Description {
+            manufacturer: redacted(found.manufacturer),
+            model: redacted(found.model),
+            bmc_model: redacted(found.bmc_model),
+            firmware: redacted(found.firmware),
+        }
     }
 
     pub(super) fn details(&self) -> SessionDetails {

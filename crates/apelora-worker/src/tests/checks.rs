@@ -72,8 +72,8 @@ async fn a_good_redfish_bmc() {
     assert_eq!(certificate.not_after.as_deref(), Some("2120-01-01T00:00:00+00:00"));
     assert_eq!(certificate.days_left, Some(33_998));
     assert!(row.round_trip_ms.is_some() && row.suite.is_none());
-    // The system, the manager, the list of accounts, the account, the system again, and the chassis.
-    assert_eq!((bmc.bmc().resets(), bmc.server.stats().requests()), (0, 6));
+    // The system, the manager, the list of accounts, the account, the system again, the chassis, and the manager's model.
+    assert_eq!((bmc.bmc().resets(), bmc.server.stats().requests()), (0, 7));
 }
 
 #[tokio::test]

@@ -12,9 +12,9 @@ use time::OffsetDateTime;
 
 use super::checks::check;
 use super::harness::fence_in_real_time;
-use super::simulated_bmcs::{OTHER_UUID, SECRET, map_of, providers_with, with_key};
+use super::simulated_bmcs::{OTHER_UUID, SECRET, map_of, providers_with, target, with_key};
 use crate::Providers;
-use crate::bmc_check::CheckRow;
+use crate::bmc_check::{CheckRow, check_unmapped, record, unmapped_target};
 
 #[path = "../../../apelora-ipmi/tests/it/peers.rs"]
 #[expect(clippy::disallowed_methods, reason = "it has a client of its own for the IPMI client's tests")]
@@ -93,4 +93,26 @@ async fn a_power_off_that_is_ignored_proves_nothing() {
     let ended = fence_in_real_time(&providers(), &map, Duration::ZERO).await;
     assert_eq!((ended.record.outcome, ended.record.reason), (RecordOutcome::Failed, ReasonCode::NeverOff));
     assert!(ended.record.proof.is_none() && bmc.is_on());
+}
+
+#[tokio::test]
+#[ignore = "needs ipmi_sim and pyghmi: scripts/test ipmi"]
+async fn a_check_by_address_finds_the_guid_and_only_reads() {
+    let (providers, timeout) = (providers(), Duration::from_secs(20));
+    for kind in ALL {
+        let bmc = Bmc::start(kind).await;
+        let unmapped = unmapped_target("bmc", target(&entry(&bmc)).entry.access.clone());
+        let rows = check_unmapped(&providers, &unmapped, timeout, OffsetDateTime::UNIX_EPOCH).await;
+        assert!(rows[0].passed() && rows[0].reported.is_some(), "{kind:?}: {rows:?}");
+        assert_eq!(rows[0].power, Some(PowerState::On));
+
+        let recording = record(&providers, &unmapped, &rows, timeout).await.document;
+        assert_eq!(recording["check"][0]["privilege"], "operator");
+        assert!(!recording.to_string().contains(OPERATOR.1), "{recording}");
+        assert_eq!((bmc.power_offs(), bmc.is_on()), (0, true), "{kind:?}");
+        if kind == Kind::Suite17 {
+            // Set Session Privilege Level, Get System GUID, Get Chassis Status and Close Session.
+            assert_eq!(bmc.requests(), ["06 3b", "06 37", "06 3c", "06 3b", "06 37", "00 01", "06 3c"]);
+        }
+    }
 }

@@ -13,6 +13,7 @@ use super::checks::check;
 use super::harness::{PowerOffEvent, fence_in_real_time, fence_with_events};
 use super::simulated_bmcs::{SECRET, map_of, providers_with, soon, target, with_key, without_key};
 use crate::Providers;
+use crate::bmc_check::{check_unmapped, record, unmapped_target};
 
 /// The emulators that the suite has started.
 struct Emulators(Value);
@@ -167,4 +168,29 @@ async fn a_bmc_that_dies_mid_way_proves_nothing() {
     let last = fence_with_events(&lab.providers(), &map_of([("s1", lab.entry("6", 0))]), kill).await.record;
     assert_eq!((last.outcome, last.reason), (RecordOutcome::Failed, ReasonCode::ReadbackTimeout));
     assert!(last.proof.is_none());
+}
+
+#[tokio::test]
+#[ignore = "needs sushy-emulator: scripts/suites/redfish"]
+async fn a_check_by_address_finds_each_system_and_only_reads() {
+    let lab = Emulators::from_env();
+    let (providers, timeout) = (lab.providers(), Duration::from_secs(20));
+    let entry = without_key(&lab.entry("8", 0), "system");
+    let unmapped = unmapped_target("bmc", target(&entry).entry.access.clone());
+    let rows = check_unmapped(&providers, &unmapped, timeout, OffsetDateTime::UNIX_EPOCH).await;
+    assert!(rows.iter().all(|row| row.passed() && row.power == Some(PowerState::On)), "{rows:?}");
+    let uuids: Vec<_> = rows.iter().map(|row| row.reported.clone().unwrap()).collect();
+    let systems = lab.0["bmcs"]["8"]["systems"].as_array().unwrap();
+    assert!(uuids.len() == 2 && systems.iter().all(|uuid| uuids.iter().any(|it| uuid == it)), "{uuids:?}");
+    assert_eq!(rows[0].manufacturer.as_deref(), Some("Sushy Emulator"));
+
+    let recording = record(&providers, &unmapped, &rows, timeout).await;
+    assert_eq!(recording.failure, None);
+    let text = recording.document.to_string();
+    assert!(!text.contains(lab.text("password")) && !text.contains(&uuids[0]), "{text}");
+
+    let log =
+        std::fs::read_to_string(Path::new(lab.text("pki")).with_file_name("bmc-8").join("log")).unwrap();
+    let requests: Vec<_> = log.lines().filter(|line| line.contains(" HTTP/1.1")).collect();
+    assert!(!requests.is_empty() && requests.iter().all(|line| line.contains("GET /redfish/")), "{log}");
 }

@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 
 use super::Flags;
 use super::common_args::ClientArgs;
-use super::worker::{BmcAddArgs, BmcCertificateArgs, BmcCheckArgs, BmcMapArgs};
+use super::worker::{BmcAddArgs, BmcCertificateArgs, BmcCheckArgs, BmcMapArgs, BmcRecordArgs};
 use crate::config::DatabaseOptions;
 
 /// Show the cluster's members, lock them for planned maintenance, and confirm that one is off.
@@ -197,10 +197,15 @@ pub(crate) enum BmcCommand {
     /// Run it as root on a worker's host. Nothing is powered off, and the worker needs no restart. The exit code is 1
     /// if a BMC that the flags describe has failed its check.
     Add(Box<BmcAddArgs>),
-    /// Connect to each BMC in the BMC map, and check its UUID and power state. Changes nothing.
+    /// Check whether the BMCs of the BMC map, or the one at --address, could fence their servers. Changes nothing.
     ///
-    /// Run it as root on the worker's host. The exit code is 1 if a BMC would be unable to power off its server.
+    /// With --address, it needs no cluster, no settings and no root. Otherwise, run it as root on a worker's host. The
+    /// exit code is 1 if a BMC would be unable to power off its server.
     Check(BmcCheckArgs),
+    /// Write a BMC's check and its Redfish answers to an anonymised file for a hardware report. Changes nothing.
+    ///
+    /// The exit code is 1 if the answers cannot be read. The file then has only the check.
+    Record(BmcRecordArgs),
     /// Show the certificate of a member's BMC, and pin it in the BMC map once you confirm it.
     ///
     /// No password is sent. Compare the fingerprint with the one on the BMC's own page or console.

@@ -64,9 +64,50 @@ pub(crate) struct BmcAnswerArgs {
 #[derive(Debug, Args)]
 pub(crate) struct BmcCheckArgs {
     /// Check only this member
+    #[arg(conflicts_with = "address")]
     pub(crate) member: Option<String>,
     #[command(flatten)]
+    pub(crate) unmapped: UnmappedBmcArgs,
+    #[command(flatten)]
     pub(crate) common: CommonArgs<BmcCheckOptions>,
+}
+
+/// Options of `bmc record`.
+#[derive(Debug, Args)]
+pub(crate) struct BmcRecordArgs {
+    /// Record the BMC of this member of the BMC map
+    #[arg(conflicts_with = "address", required_unless_present = "address")]
+    pub(crate) member: Option<String>,
+    /// The file, which must not exist; - is standard output [default: apelora-bmc-TIME.json]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) output: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) unmapped: UnmappedBmcArgs,
+    #[command(flatten)]
+    pub(crate) config: ConfigArgs<BmcCheckOptions>,
+}
+
+/// The flags that describe a BMC which is in no BMC map.
+#[derive(Debug, Args)]
+pub(crate) struct UnmappedBmcArgs {
+    /// Use the BMC at this address instead of the BMC map; write ipmi:// before it for IPMI
+    #[arg(long, requires = "user")]
+    pub(crate) address: Option<String>,
+    /// User name on that BMC. The password is prompted for, or taken from APELORA_BMC_SECRET_CHECK
+    #[arg(long, value_name = "NAME", requires = "address")]
+    pub(crate) user: Option<String>,
+    /// File whose only line is the password; - is standard input
+    #[arg(long, value_name = "FILE", requires = "address")]
+    pub(crate) password_file: Option<PathBuf>,
+    /// Trust the certificate with this SHA-256 fingerprint. By default, you are asked to confirm it
+    #[arg(long, value_name = "SHA256", requires = "address")]
+    pub(crate) fingerprint: Option<String>,
+    /// Trust the certificates that this authority has issued
+    #[arg(long, value_name = "FILE", requires = "address", conflicts_with = "fingerprint")]
+    pub(crate) ca_file: Option<PathBuf>,
+    /// Redfish path of the server, such as /redfish/v1/Systems/1. By default, all that the BMC lists
+    #[arg(long, value_name = "PATH", requires = "address")]
+    pub(crate) system: Option<String>,
 }
 
 /// Options of `bmc certificate`.

@@ -18,7 +18,7 @@ use tokio::runtime::Runtime;
 use self::dialogue::{Answers, Dialogue, Flags, Stop};
 use self::files::Files;
 use super::bmc_check::{self, BMC_TIMEOUT};
-use super::worker;
+use super::{bmc_remedy, worker};
 use crate::cli::BmcAddArgs;
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
@@ -197,6 +197,14 @@ impl Walk<'_> {
         rows.pop().ok_or_else(|| Stop::wrong("The BMC was not checked."))
     }
 
+    /// Whether the member has no hardware UUID of its own, so that `--uuid` cannot contradict it.
+    fn accepts_any_uuid(&self, member: &MemberName) -> bool {
+        let own = self.hardware.members().find_map(|(name, uuid)| uuid.filter(|_| name == member));
+        let mut others =
+            self.hardware.members().filter(|(name, _)| *name != member).filter_map(|(_, uuid)| uuid);
+        own.is_none_or(|own| others.any(|other| other.could_be(own)))
+    }
+
     /// Explains a failed check to a person who has just typed the answers, and has no entry to correct.
     fn refusal(&self, row: &CheckRow, expected: SystemUuid) -> Option<Stop> {
         let failure = row.failure.as_ref()?;
@@ -205,26 +213,22 @@ impl Walk<'_> {
             .find(|(_, uuid)| uuid.is_some_and(|uuid| reported_spelling(row, uuid, expected).is_some()));
         let sentence = match (owner, failure.reason) {
             (Some((owner, _)), _) => format!("This is the BMC of {owner}."),
-            (None, ReasonCode::UuidMismatch) => "This is the BMC of another server.".to_owned(),
-            (None, ReasonCode::SecretMissing) => "The password cannot be used.".to_owned(),
-            (None, _) => failure.sentence.clone(),
+            (None, ReasonCode::UuidMismatch) => {
+                "The BMC reports another system UUID than expected.".to_owned()
+            }
+            (None, _) => bmc_remedy::sentence(failure).to_owned(),
         };
         let remedy = match failure.reason {
-            ReasonCode::BmcUnreachable => "Check the address and the management network.",
-            ReasonCode::UuidMismatch => {
-                "Check the address. If the server's BMC reports another UUID, give it as --uuid."
+            _ if owner.is_some() => "Check the address.".to_owned(),
+            ReasonCode::UuidMismatch if self.accepts_any_uuid(&row.member) => {
+                "Check the address. If it is right, and the BMC reports another UUID, give it as --uuid.".to_owned()
             }
-            ReasonCode::HardwareMismatch => "Leave out --uuid, or correct it.",
-            ReasonCode::UuidAmbiguous | ReasonCode::TooManySystems => "Give the server's path as --system.",
-            ReasonCode::Credential => {
-                "Check user name and password. The account must be enabled, and an operator, and the BMC must allow basic authentication."
-            }
-            ReasonCode::IpmiAuth => "Check user name and password. The account must be enabled for IPMI.",
-            ReasonCode::SecretMissing => "Give the account another password.",
-            ReasonCode::TlsIssuer | ReasonCode::TlsName => {
-                "Correct --ca-file, or trust the certificate's fingerprint."
-            }
-            _ => &failure.remedy,
+            ReasonCode::UuidMismatch => "Check the address, which probably belongs to another server. If it is right, try \
+                the other protocol (Redfish or IPMI), or write the server's UUID to the board with the vendor's tool. \
+                Otherwise this BMC cannot be used, and only a lease or a manual confirmation can fence the server."
+                .to_owned(),
+            ReasonCode::HardwareMismatch => "Leave out --uuid. The BMC must report the member's own UUID.".to_owned(),
+            _ => bmc_remedy::remedy(failure),
         };
         let lines = vec![sentence, format!("found: {}", failure.detail), format!("to do: {remedy}")];
         Some(Stop::Wrong(Some(failure.reason), lines))

@@ -104,7 +104,7 @@ fn check_command(member: &str, args: &ConfigArgs<BmcCheckOptions>) -> String {
 }
 
 /// Quotes `text` for a shell, if necessary.
-fn shell_quote(text: &str) -> String {
+pub(super) fn shell_quote(text: &str) -> String {
     let is_plain = !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "/._-:,=".contains(c));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

@@ -15,10 +15,10 @@ use apelora_worker::{IncusConfig, Providers};
 use indicatif::ProgressBar;
 use secrecy::ExposeSecret;
 
-use super::worker;
-use crate::cli::BmcCheckArgs;
+use super::{bmc_unmapped, worker};
+use crate::cli::{BmcCheckArgs, ConfigArgs};
 use crate::command_error::CommandError;
-use crate::config::{EnvVars, Installation, UsageError};
+use crate::config::{BmcCheckOptions, EnvVars, Installation, UsageError};
 use crate::output::{Format, print, print_message, progress_bar, terminal_width};
 use crate::printable::printable;
 use crate::sharing::state::Installed;
@@ -31,9 +31,12 @@ use crate::{logging, system};
 pub(super) const BMC_TIMEOUT: Duration =
     Limits::PRODUCTION.open_deadline.saturating_add(Limits::PRODUCTION.read_deadline);
 
-pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), CommandError> {
-    let format = args.common.output.format;
-    let (config, _) = args.common.config.load(environment.clone())?;
+/// Loads the settings and the passwords for the BMCs of the BMC map.
+pub(super) fn load_mapped(
+    args: ConfigArgs<BmcCheckOptions>,
+    environment: &EnvVars,
+) -> Result<(BmcCheckOptions, Arc<Passwords>, Providers), CommandError> {
+    let (config, _) = args.load(environment.clone())?;
     if Installed::read(&Installation::new(environment)).is_some_and(|own| own.role == Some(Role::Member)) {
         return Err(CommandError::escaped(
             "this host runs no worker, and has no BMC passwords; run the command on one that `apelora host list` calls a worker",
@@ -44,6 +47,15 @@ pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), Comma
     let passwords = Arc::new(worker::passwords(&config.bmcs.bmc_map.clone().unwrap_or_default()));
     print_warnings(&passwords.warnings());
     let providers = Providers::new(worker::provider_settings(&config.bmcs, environment), passwords.clone());
+    Ok((config, passwords, providers))
+}
+
+pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), CommandError> {
+    let format = args.common.output.format;
+    if args.unmapped.address.is_some() {
+        return bmc_unmapped::check(&args.unmapped, &args.common.config, format);
+    }
+    let (config, passwords, providers) = load_mapped(args.common.config, environment)?;
     let only = args.member.as_deref().map(MemberName::from);
     let runtime = tokio::runtime::Runtime::new()?;
     let incus = config.incus;
@@ -204,6 +216,17 @@ fn details(row: &CheckRow) -> String {
     // With Redfish, there is only one byte order.
     let order = row.byte_order.filter(|_| row.suite.is_some());
     let order = order.map(|order| format!("{} order", order.as_str()));
-    let parts = [row.vendor.clone(), system, suite, row.privilege.clone(), row.reported.clone(), order];
+    let vendor = row.vendor.clone().or_else(|| row.manufacturer.clone());
+    let firmware = row.firmware.as_ref().map(|version| format!("firmware {version}"));
+    let parts = [
+        vendor,
+        row.model.clone(),
+        firmware,
+        system,
+        suite,
+        row.privilege.clone(),
+        row.reported.clone(),
+        order,
+    ];
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }

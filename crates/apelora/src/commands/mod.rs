@@ -9,6 +9,9 @@ mod bmc_add;
 mod bmc_certificate;
 mod bmc_check;
 mod bmc_map;
+mod bmc_record;
+mod bmc_remedy;
+mod bmc_unmapped;
 mod cluster_settings;
 pub(crate) mod completion;
 mod config;
@@ -106,6 +109,7 @@ pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), CommandError> {
         Command::Bmc(command) => match *command {
             BmcCommand::Add(args) => bmc_add::run(*args, &environment),
             BmcCommand::Check(args) => bmc_check::run(args, &environment),
+            BmcCommand::Record(args) => bmc_record::run(args, &environment),
             BmcCommand::Certificate(args) => bmc_certificate::run(args, &environment),
             BmcCommand::Map(args) => bmc_map::run(args, environment),
             BmcCommand::Trust(args) => member::trust(args, environment),

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
+use time::PrimitiveDateTime;
 
 use self::secrets::Secrets;
 use crate::command_error::CommandError;
@@ -65,7 +66,7 @@ struct Output {
 pub(super) fn run(file: Option<PathBuf>, environment: &EnvVars) -> Result<(), CommandError> {
     let (host, now) = (system::host_name(), system::now());
     let (date, (hour, minute, second)) = (now.date(), now.as_hms());
-    let time = format!("{}T{hour:02}{minute:02}{second:02}Z", date.to_string().replace('-', ""));
+    let time = compact_time(now);
     let path = file.unwrap_or_else(|| format!("apelora-report-{}-{time}.txt", host.replace('/', "_")).into());
     let failed = |error: io::Error| match error.kind() {
         io::ErrorKind::AlreadyExists => {
@@ -107,6 +108,12 @@ pub(super) fn run(file: Option<PathBuf>, environment: &EnvVars) -> Result<(), Co
     print_raw(&format!("{}\n", path.display()))
 }
 
+/// Formats a time in UTC for a file name.
+pub(super) fn compact_time(time: PrimitiveDateTime) -> String {
+    let (hour, minute, second) = time.as_hms();
+    format!("{}T{hour:02}{minute:02}{second:02}Z", time.date().to_string().replace('-', ""))
+}
+
 fn parts(apelora: &Path, root: &Path) -> Vec<Part> {
     let own = |line: &str| Part { program: apelora.into(), ..Part::new(&format!("apelora {line}")) };
     let os_release = root.join("etc/os-release").display().to_string();
@@ -123,16 +130,21 @@ fn parts(apelora: &Path, root: &Path) -> Vec<Part> {
         own("network-lease show"),
         Part { limit: BMC_LIMIT, ..own("bmc check") },
         own("audit list --newest-first --limit 200"),
+        own("incident list --limit 20"),
     ];
-    let members = own("member list --format json").capture(false).text;
-    let members = serde_json::from_str::<Value>(&members).unwrap_or_default();
-    for name in
-        members["members"].as_array().into_iter().flatten().filter_map(|member| member["name"].as_str())
-    {
-        let mut part = own("fence explain --");
-        part.title = format!("apelora fence explain {name}");
-        part.arguments.push(name.to_owned());
-        parts.push(part);
+    // Each command runs once for each value of a field in a list.
+    for (command, list, items, field) in [
+        ("incident show --format markdown", "incident list --limit 3", "incidents", "id"),
+        ("fence explain --all", "member list", "members", "name"),
+    ] {
+        let list = own(&format!("{list} --format json")).capture(false).text;
+        let list = serde_json::from_str::<Value>(&list).unwrap_or_default();
+        for value in list[items].as_array().into_iter().flatten().filter_map(|item| item[field].as_str()) {
+            let mut part = own(&format!("{command} --"));
+            part.title = format!("apelora {command} {value}");
+            part.arguments.push(value.to_owned());
+            parts.push(part);
+        }
     }
     // Only root has /usr/sbin in its PATH, and not after `su`.
     let (galera, installed) = (Part::new("apelora-galera status"), root.join("usr/sbin/apelora-galera"));

@@ -1,6 +1,7 @@
 //! Tests `apelora bmc check` against simulated BMCs.
 
 mod add;
+mod unmapped;
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -125,7 +126,9 @@ fn bmcs_that_are_right_are_shown_with_what_they_are() {
     for words in ["cipher suite 17", "operator", &format!("{order} order"), " ms "] {
         assert!(row("s4").contains(words), "{words} in {}", row("s4"));
     }
-    for words in ["Dell", &system, bmcs.site.bmc("s1").unwrap().uuid(), " days ", " ms "] {
+    for words in
+        ["Dell, Lab server, firmware 1.10", &system, bmcs.site.bmc("s1").unwrap().uuid(), " days ", " ms "]
+    {
         assert!(row("s1").contains(words), "{words} in {}", row("s1"));
     }
 
@@ -168,7 +171,7 @@ fn each_common_mistake_has_its_remedy_and_is_exit_code_1() {
     assert_eq!((text.code, text.err.as_str()), (1, ""), "{text:?}");
     for words in [
         "s2: The BMC belongs to another server",
-        "Correct address or UUID in the BMC map",
+        "Correct the address or the UUID in the BMC map",
         "s3: The BMC rejected the user",
         "s4: The worker has no usable password for the BMC.",
         "APELORA_BMC_SECRET_S4",
@@ -297,7 +300,11 @@ fn what_cannot_be_checked_is_said() {
     let none = run(dir.path(), &[], &["bmc", "check"]);
     assert_eq!(
         (none.code, none.err.as_str()),
-        (2, "apelora: bmc_map: not set; set APELORA_BMC_MAP or --bmc-map, or run `apelora setup` as root\n"),
+        (
+            2,
+            "apelora: bmc_map: not set; set APELORA_BMC_MAP or --bmc-map, or run `apelora setup` as root. \
+             `apelora bmc check --address ADDRESS --user NAME` needs no BMC map\n"
+        ),
         "{none:?}"
     );
 }

@@ -52,6 +52,8 @@ fn a_report_is_private_has_every_part_and_no_secret() {
         "===== apelora version =====\napelora ",
         "===== uname -srvm =====\n[it cannot be run: ",
         "===== apelora host list =====\n",
+        "===== apelora bmc check =====\n",
+        "===== apelora incident list --limit 20 =====\nNo incident is recorded.",
         "===== apelora-galera status =====\nno majority\n[exit status: 1]\n",
         "-u apelora-agent: host-s1 [masked] ",
     ] {

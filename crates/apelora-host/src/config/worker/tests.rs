@@ -146,7 +146,11 @@ fn checks_need_their_file() {
     let none = || Vec::new();
     let sources = Sources { file: None, environment: none(), flags: Vec::new() };
     let line = load::<BmcCheckOptions>(&sources).map(|_| ()).unwrap_err().to_string();
-    assert_eq!(line, "bmc_map: not set; set APELORA_BMC_MAP or --bmc-map, or run `apelora setup` as root");
+    assert_eq!(
+        line,
+        "bmc_map: not set; set APELORA_BMC_MAP or --bmc-map, or run `apelora setup` as root. \
+         `apelora bmc check --address ADDRESS --user NAME` needs no BMC map"
+    );
     let sources = Sources { file: None, environment: none(), flags: Vec::new() };
     let line = load::<StorageLeaseCheckOptions>(&sources).map(|_| ()).unwrap_err().to_string();
     assert_eq!(line, "sanlock_hosts: not set; set APELORA_SANLOCK_HOSTS or --sanlock-hosts");

@@ -1,5 +1,6 @@
 //! The questions of `apelora bmc add` about one member, and the flags that answer them.
 
+use crate::commands::bmc_unmapped::IPMI_SCHEME;
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
@@ -21,7 +22,6 @@ use crate::output::print_message;
 use crate::printable::printable;
 use crate::prompt;
 
-const IPMI_SCHEME: &str = "ipmi://";
 /// The answer that skips a member whose address has a default.
 const SKIP: &str = "-";
 

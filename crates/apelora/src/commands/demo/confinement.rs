@@ -41,7 +41,8 @@ fn lacks_own_settings(command: &BmcCommand) -> bool {
     }
     match command {
         BmcCommand::Add(args) => is_empty(&args.config),
-        BmcCommand::Check(args) => is_empty(&args.common.config),
+        BmcCommand::Check(args) => args.unmapped.address.is_none() && is_empty(&args.common.config),
+        BmcCommand::Record(args) => args.unmapped.address.is_none() && is_empty(&args.config),
         BmcCommand::Certificate(args) => is_empty(&args.common.config),
         BmcCommand::Map(args) => is_empty(&args.config),
         BmcCommand::Trust(_) => false,

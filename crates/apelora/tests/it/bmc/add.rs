@@ -305,3 +305,51 @@ fn a_chassis_in_the_map_outlasts_a_new_address_and_a_new_certificate() {
     assert_eq!(pinned.code, 0, "{pinned:?}");
     assert_eq!(serde_json::from_str::<Value>(&site.map()).unwrap()["members"]["s1"]["chassis"], "none");
 }
+
+#[test]
+fn uuid_is_advised_only_where_it_is_accepted() {
+    let site = Unknown::start();
+    let (bmc, own) =
+        (site.bmcs.site.bmc("s2").unwrap().redfish().unwrap(), "7a1c22de-90b4-4f0e-8d31-5e6f70819a2b");
+    let ca_file = ["--ca-file", site.value("s2", "ca_file")];
+    let add = |more: &[&str]| {
+        site.add("s2", site.value("s2", "address"), site.password("s2"), &[&ca_file, more].concat())
+    };
+    for (reported, cause) in [
+        ("03000200-0400-0500-0006-000700080009", "a placeholder"),
+        ("", "no system UUID"),
+        (own, "another system UUID"),
+    ] {
+        bmc.set_uuid(0, reported);
+        let refused = add(&[]);
+        assert!(refused.err.contains(cause) && refused.err.contains("cannot be used"), "{refused:?}");
+        assert!(!refused.err.contains("--uuid") && !refused.err.contains("tries again"), "{refused:?}");
+    }
+    site.bmcs.site.cluster().set_hardware_uuid("s2", "00000000-0000-0000-0000-000000000000").unwrap();
+    assert!(add(&["--uuid", site.value("s2", "uuid")]).err.contains("give it as --uuid"));
+    assert_eq!(add(&["--uuid", own]).code, 0);
+}
+
+#[test]
+fn a_redfish_entry_can_be_replaced_by_ipmi() {
+    let site = Unknown::start();
+    let bmc = RedfishBmc::new(Personality::Dell, "apelora", site.password("s4"));
+    bmc.set_uuid(0, site.value("s4", "uuid"));
+    let certificate = TlsIdentity::self_signed(&CertificatePlan::factory()).unwrap();
+    let server = HttpsServer::new(bmc, certificate.server(TlsVersion::V12).unwrap());
+    let listener = site.bmcs.runtime.block_on(server.listen(([127, 0, 0, 1], 0).into())).unwrap();
+    let mut person = site.walk(&["s4"]);
+    let address = listener.address().to_string();
+    for (question, answer) in
+        [("skip s4", &*address), ("yes", "yes"), ("User", "apelora"), ("Password", site.password("s4"))]
+    {
+        person.answer(question, answer);
+    }
+    assert_eq!(person.leave().0, 0);
+
+    server.handler().set_resource(&server.handler().path(0).unwrap(), 403, Value::Null);
+    assert!(site.bmcs.check(&["s4"]).out.contains("`apelora bmc add s4 --address ipmi://ADDRESS`"));
+    let replaced =
+        site.bmcs.run(&["add", "s4", "--address", &format!("ipmi://{}", site.value("s4", "address"))]);
+    assert_eq!((replaced.code, site.bmcs.check(&["s4"]).code), (0, 0), "{replaced:?}");
+}
