@@ -63,6 +63,7 @@ pub use power_off::{NotSent, ResetAnswer, SendReport};
 pub use recording::Recording;
 pub use resource::{NoReset, PowerState, ReportedUuid, SystemReading};
 pub use rights::{Finding, ResetRights};
+pub use sanitise::LEFT_OUT;
 pub use survey::Survey;
 pub use system_path::{SystemPath, SystemPathError};
 pub use target::{SystemChoice, Target};

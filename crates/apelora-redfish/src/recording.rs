@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
-use crate::RedfishError;
 use crate::chassis::{LinkReader, MAX_LINKS, link_list};
 use crate::connection::BmcConnection;
 use crate::discovery::MAX_SYSTEMS;
 use crate::resource::{parse_strict, parse_system_paths};
 use crate::system_path::SYSTEMS;
+use crate::{RedfishError, SystemChoice};
 
 const SERVICE_ROOT: &str = "/redfish/v1";
 const RESET: &str = "#ComputerSystem.Reset";
@@ -57,17 +57,24 @@ pub struct Recording {
 
 pub(crate) async fn record(
     connection: &mut BmcConnection,
+    choice: SystemChoice,
     deadline: Instant,
 ) -> Result<Recording, RedfishError> {
     // The systems come first, so that a wrong password is tried only once.
-    let collection = connection.read(SYSTEMS, deadline).await?;
+    let (paths, collection) = match choice {
+        SystemChoice::Path(path) => (vec![path], None),
+        SystemChoice::ByUuid(_) => {
+            let body = connection.read(SYSTEMS, deadline).await?;
+            (parse_system_paths(&body, SYSTEMS, MAX_SYSTEMS)?, Some(parse_strict::<Value>(&body, SYSTEMS)?))
+        }
+    };
     let mut systems = Vec::new();
-    for path in parse_system_paths(&collection, SYSTEMS, MAX_SYSTEMS)? {
+    for path in paths {
         systems.push(parse_strict::<Value>(&connection.read(path.as_str(), deadline).await?, path.as_str())?);
     }
     let root =
         connection.read(SERVICE_ROOT, deadline).await.and_then(|body| parse_strict(&body, SERVICE_ROOT));
-    let (root, collection): (Value, Value) = (root.unwrap_or_default(), parse_strict(&collection, SYSTEMS)?);
+    let root: Value = root.unwrap_or_default();
 
     let mut reader = LinkReader { connection, refused: &mut Vec::new(), deadline };
     let chassis = follow(&mut reader, &systems, "/Links/Chassis").await;
@@ -80,7 +87,6 @@ pub(crate) async fn record(
     }
     let parts = [
         ("service_root", keep(&root, ROOT)),
-        ("systems", keep(&collection, COLLECTION)),
         ("system", systems.iter().map(kept_system).collect()),
         ("chassis", chassis.iter().map(|body| keep(body, CHASSIS)).collect()),
         ("managers", managers.iter().map(kept_manager).collect()),
@@ -88,7 +94,8 @@ pub(crate) async fn record(
         ("expected", systems.iter().map(expected).collect()),
     ];
     let quote = |text: &str| connection.quote(text);
-    let answers = parts.into_iter().map(|(key, part)| (key.to_owned(), bounded(&part, MAX_DEPTH, &quote)));
+    let parts = parts.into_iter().chain(collection.map(|body| ("systems", keep(&body, COLLECTION))));
+    let answers = parts.map(|(key, part)| (key.to_owned(), bounded(&part, MAX_DEPTH, &quote)));
     Ok(Recording { answers: answers.collect(), private })
 }
 
@@ -98,6 +105,10 @@ async fn follow(reader: &mut LinkReader<'_>, systems: &[Value], pointer: &str) -
     let links: BTreeSet<_> = lists.flat_map(|list| link_list(list).into_iter().take(MAX_LINKS)).collect();
     let mut bodies = Vec::new();
     for link in links {
+        // Each further refused login could lock the account.
+        if reader.refused.iter().any(|(_, status)| *status == 401) {
+            break;
+        }
         let mut body = match reader.get::<Map<String, Value>>(&link).await {
             Ok(body) => Value::Object(body),
             Err(RedfishError::Auth { status, .. } | RedfishError::Status { status, .. }) => {

@@ -6,6 +6,9 @@ use serde::Deserialize;
 
 use crate::credentials;
 
+/// Replaces a text of the BMC that resembles the password.
+pub const LEFT_OUT: &str = "(left out: it repeats the credential)";
+
 /// Maximum length of text quoted from a BMC, in characters.
 const MAX_CHARS: usize = 160;
 
@@ -17,7 +20,7 @@ pub(crate) fn quote(text: &str, authorization: &HeaderValue) -> String {
     // Scan past the truncation point, to catch credentials that straddle it.
     let beginning: String = text.trim_start().chars().take(2 * MAX_CHARS).collect();
     if credentials::appear_in(&beginning, authorization) {
-        "(left out: it repeats the credential)".to_owned()
+        LEFT_OUT.to_owned()
     } else {
         one_line(&beginning, MAX_CHARS)
     }

@@ -57,12 +57,12 @@ impl Survey {
         Ok(readings)
     }
 
-    /// Records the answers that fencing depends on, for all systems.
+    /// Records the answers that fencing depends on, for the same systems as [`Self::systems`].
     ///
     /// # Errors
     /// Fails like [`Self::systems`].
     pub async fn record(mut self, deadline: Instant) -> Result<Recording, RedfishError> {
-        let recording = recording::record(&mut self.connection, deadline).await;
+        let recording = recording::record(&mut self.connection, self.choice, deadline).await;
         self.connection.http.close(deadline).await;
         recording
     }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::recordings::replay;
-use crate::support::{PASSWORD, USER, Wire, server, soon, target};
+use crate::support::{PASSWORD, USER, Wire, path, server, soon, target};
 
 async fn survey(server: &Arc<HttpsServer<RedfishBmc>>) -> Survey {
     let target = target(SystemChoice::ByUuid(Uuid::nil()));
@@ -52,4 +52,15 @@ async fn an_unreadable_manager_is_recorded_with_its_status() {
         recording.answers["managers"],
         json!([{"@odata.id": "/redfish/v1/Managers/bmc", "status": 403}])
     );
+}
+
+#[tokio::test]
+async fn a_named_system_is_recorded_without_the_collection() {
+    let server = server(RedfishBmc::new(Personality::Nvidia, USER, PASSWORD), TlsVersion::V12);
+    server.handler().set_resource("/redfish/v1/Systems", 500, Value::Null);
+    let target = target(path("/redfish/v1/Systems/Host"));
+    let survey = Survey::open(Wire::to(&server), &target, &PASSWORD.into(), soon()).await.unwrap();
+    let body = Value::Object(survey.record(soon()).await.unwrap().answers);
+    assert_eq!(body["system"].as_array().unwrap().len(), 1);
+    replay(&body).await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! Makes the file of `apelora bmc record`: the results of a check and, for Redfish, the BMC's answers.
+//! Builds the recording for `apelora bmc record`: the results of a check and, for Redfish, the BMC's answers.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::{Access, Address};
 use apelora_fencing::identity::SystemUuid;
 use apelora_leader::event::Target;
-use apelora_redfish::Recording;
+use apelora_redfish::{LEFT_OUT, Recording};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use uuid::fmt::Hyphenated;
@@ -21,8 +21,16 @@ use crate::provider::{Providers, replace_texts};
 pub struct BmcRecording {
     /// The content of the file.
     pub document: Value,
-    /// Why a Redfish BMC's answers are missing.
+    /// Why the BMC's answers are missing.
     pub failure: Option<CheckFailure>,
+}
+
+impl BmcRecording {
+    /// Whether a text was removed because it resembles the password. A reader who knows that text can guess the password.
+    #[must_use]
+    pub fn hints_at_password(&self) -> bool {
+        self.document.to_string().contains(LEFT_OUT)
+    }
 }
 
 /// Records the BMC of `target`, whose check has just returned `rows`. Changes no power state.
@@ -32,14 +40,14 @@ pub async fn record(
     rows: &[CheckRow],
     timeout: Duration,
 ) -> BmcRecording {
-    // Another refused login could lock the account, and another wait would be in vain.
+    // Another refused login could lock the account, and a retry would time out again.
     let is_final = |failure: &&CheckFailure| {
         failure.reason.is_refused_login() || failure.reason == ReasonCode::BmcUnreachable
     };
-    let unread = rows.iter().filter(|row| row.power.is_none() && row.system.is_none());
+    let unread = rows.iter().filter(|row| row.power.is_none() && row.reported.is_none());
     let earlier = unread.filter_map(|row| row.failure.as_ref()).find(is_final);
     let result = match (&target.entry.access, earlier) {
-        (Access::Redfish { .. }, Some(failure)) => Err(failure.clone()),
+        (_, Some(failure)) => Err(failure.clone()),
         (Access::Redfish { .. }, None) => {
             providers.record(target, Instant::now() + timeout).await.map_err(Into::into)
         }
@@ -61,6 +69,8 @@ pub async fn record(
 }
 
 /// The part of a check that is about the BMC's model, and not about the installation.
+///
+/// It has no free text, which may quote serial numbers, host names and paths.
 fn summarize(row: &CheckRow) -> Value {
     json!({
         "provider": row.provider,
@@ -68,9 +78,8 @@ fn summarize(row: &CheckRow) -> Value {
         "model": row.model,
         "bmc_model": row.bmc_model,
         "firmware": row.firmware,
-        "failure": row.failure.as_ref().map(|failure| json!({"reason": failure.reason, "detail": failure.detail})),
+        "failure": row.failure.as_ref().map(|failure| failure.reason),
         "unverified": row.unverified,
-        "advice": row.advice,
         "power": row.power,
         "byte_order": row.byte_order,
         "suite": row.suite,
@@ -130,7 +139,7 @@ impl Anonymiser {
         Some((value.len(), replacement.clone()))
     }
 
-    /// A placeholder identifies nobody, and is itself a finding, so it stays.
+    /// A placeholder identifies no server, and is itself a finding, so it stays.
     fn replace_uuid(&mut self, uuid: SystemUuid, spelling: &str) -> String {
         if uuid.is_placeholder() {
             return spelling.to_owned();

@@ -84,6 +84,12 @@ async fn check_systems(
         row.power.get_or_insert(PowerState::from_redfish(reading.power.as_str()));
         // The path is the BMC's text, and `system` has it without secrets.
         row.target = target.entry.target();
+        if row.passed() && rows.iter().any(|earlier: &CheckRow| earlier.reported == row.reported) {
+            row.advice.push(
+                "another system of this BMC has the same UUID, so `apelora bmc add` needs --system"
+                    .to_owned(),
+            );
+        }
         rows.push(row);
     }
     rows

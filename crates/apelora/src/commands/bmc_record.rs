@@ -31,7 +31,7 @@ pub(super) fn run(args: BmcRecordArgs, environment: &EnvVars) -> Result<(), Comm
         )));
     }
     let runtime = system::single_thread_runtime()?;
-    let BmcRecording { document, failure } = match args.member {
+    let recording = match args.member {
         Some(member) => record_member(&member, args.config, environment, &runtime)?,
         None => {
             let bmc = UnmappedBmc::new(&args.unmapped, &args.config, &runtime)?;
@@ -39,7 +39,7 @@ pub(super) fn run(args: BmcRecordArgs, environment: &EnvVars) -> Result<(), Comm
             runtime.block_on(record(&bmc.providers, &bmc.target, &rows, BMC_TIMEOUT))
         }
     };
-    let text = printable_json(&format!("{document:#}\n"));
+    let text = printable_json(&format!("{:#}\n", recording.document));
     match file {
         Some(path) => write(&path, &text)?,
         None => print_raw(&text)?,
@@ -47,7 +47,13 @@ pub(super) fn run(args: BmcRecordArgs, environment: &EnvVars) -> Result<(), Comm
     print_message(
         "Passwords are left out. The address, UUIDs and serial numbers are replaced. Read the file before you send it.",
     );
-    match failure {
+    if recording.hints_at_password() {
+        print_message(
+            "Warning: the password resembles a text of the BMC, such as its model. That text is left out, so a reader \
+             could guess the password. Change it before you send the file.",
+        );
+    }
+    match recording.failure {
         None => Ok(()),
         Some(failure) => Err(CommandError::escaped(format_args!(
             "the file has only the check, because the BMC's answers cannot be read: {}",

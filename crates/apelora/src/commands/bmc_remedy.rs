@@ -1,11 +1,11 @@
-//! Explains a failed check of a BMC that is described by flags or answers.
+//! Explains a failed check of a BMC that is not in the BMC map.
 //!
 //! The remedies of the reason codes assume an entry in the BMC map, and a worker that retries. Here there is neither.
 
 use apelora_fencing::ReasonCode;
 use apelora_worker::bmc_check::CheckFailure;
 
-const USE_IPMI: &str = "try IPMI, by writing ipmi:// before the address";
+const USE_IPMI: &str = "try IPMI, with the address ipmi://HOST";
 
 /// Returns the cause in one sentence.
 pub(super) fn sentence(failure: &CheckFailure) -> &str {
@@ -26,8 +26,8 @@ pub(super) fn sentence(failure: &CheckFailure) -> &str {
 /// Returns what to do before the command is repeated.
 pub(super) fn remedy(failure: &CheckFailure) -> String {
     use ReasonCode as R;
-    let account = "Check user name and password. The account must be enabled, and an operator, and the BMC must allow basic \
-                   authentication.";
+    let account = "The account must be enabled and have the role Operator. Also check the user name and the password, and \
+                   that the BMC allows basic authentication.";
     match failure.reason {
         R::BmcUnreachable => "Check the address and the management network.".to_owned(),
         R::Credential if failure.detail.contains("HTTP 403") => {

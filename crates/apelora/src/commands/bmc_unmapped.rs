@@ -3,7 +3,9 @@
 use std::io::{self, IsTerminal as _};
 use std::sync::Arc;
 
-use apelora_fencing::bmc_map::{Access, Address, ChassisChoice, CipherSuite, Provider, SecretName};
+use apelora_fencing::bmc_map::{
+    Access, Address, AddressError, ChassisChoice, CipherSuite, Provider, SecretName,
+};
 use apelora_fencing::identity::{ByteOrder, SystemUuid};
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::restart_plan::Health;
@@ -51,7 +53,7 @@ pub(super) fn check(
 }
 
 impl UnmappedBmc {
-    /// Settles which certificate is trusted, and then gets the password.
+    /// Determines the trusted certificate, and then reads the password.
     pub(super) fn new(
         args: &UnmappedBmcArgs,
         config: &ConfigArgs<BmcCheckOptions>,
@@ -68,7 +70,7 @@ impl UnmappedBmc {
         // The text is not repeated, because a URL may contain a password.
         let address =
             Address::from_any_spelling(text, if is_ipmi { Provider::Ipmi } else { Provider::Redfish })
-                .map_err(|error| CommandError::usage(format_args!("--address {}", address_problem(error))))?;
+                .map_err(address_error)?;
         let (host, secret) = (address.host(), SecretName::for_member("check"));
         let access = if is_ipmi {
             if args.fingerprint.is_some() || args.ca_file.is_some() || args.system.is_some() {
@@ -79,6 +81,7 @@ impl UnmappedBmc {
             let cipher_suites = vec![CipherSuite::Suite17, CipherSuite::Suite3];
             Access::Ipmi { address, user, secret: secret.clone(), kg_secret: None, cipher_suites }
         } else {
+            check_redfish_flags(args)?;
             let ca_file = args.ca_file.as_ref().map(std::path::absolute).transpose()?;
             Access::Redfish {
                 certificate_sha256: if ca_file.is_some() {
@@ -99,7 +102,7 @@ impl UnmappedBmc {
         Ok(Self { target: unmapped_target(&host, access), providers })
     }
 
-    /// Checks each of its systems.
+    /// Checks each system of the BMC.
     pub(super) async fn check(&self) -> Vec<CheckRow> {
         let mut rows =
             check_unmapped(&self.providers, &self.target, BMC_TIMEOUT, system::now().assume_utc()).await;
@@ -108,6 +111,29 @@ impl UnmappedBmc {
                 (bmc_remedy::sentence(failure).to_owned(), bmc_remedy::remedy(failure));
         }
         rows
+    }
+}
+
+fn address_error(error: AddressError) -> CommandError {
+    let problem = match error {
+        AddressError::Scheme => {
+            "has an unknown scheme: use https:// or none for Redfish, and ipmi:// for IPMI"
+        }
+        _ => address_problem(error),
+    };
+    CommandError::usage(format_args!("--address {problem}"))
+}
+
+/// Refuses a mistyped flag, which the check would report as a problem of the BMC.
+fn check_redfish_flags(args: &UnmappedBmcArgs) -> Result<(), CommandError> {
+    if args.system.as_ref().is_some_and(|path| !path.starts_with("/redfish/v1/Systems/")) {
+        return Err(CommandError::usage("--system is no path of a system, such as /redfish/v1/Systems/1"));
+    }
+    match &args.ca_file {
+        Some(path) if !path.is_file() => {
+            Err(CommandError::usage(format_args!("--ca-file {} is not a file", path.display())))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -120,7 +146,7 @@ fn pin(args: &UnmappedBmcArgs, address: &Address, runtime: &Runtime) -> Result<[
     }
     let certificate = runtime.block_on(fetch_certificate(address, bmc_certificate::TIMEOUT)).map_err(|error| {
         CommandError::escaped(format_args!(
-            "no usable certificate at {address}: {error}. For a BMC without Redfish, write {IPMI_SCHEME} before the address"
+            "no usable certificate at {address}: {error}. For a BMC without Redfish, give --address {IPMI_SCHEME}HOST"
         ))
     })?;
     let fingerprint = certificate.fingerprint();
@@ -216,7 +242,7 @@ fn render(row: &CheckRow) -> String {
     format!("{fields}\n\n{}", lines.join("\n"))
 }
 
-/// Spells an IPMI GUID in each byte order that BMCs use, because the BMC does not say which one it uses.
+/// Spells an IPMI GUID in each byte order that BMCs use, because the BMC does not report which one it uses.
 fn spell_guid(digits: &str) -> String {
     let Ok(guid) = SystemUuid::from_any_spelling(digits) else { return digits.to_owned() };
     if guid.is_placeholder() {

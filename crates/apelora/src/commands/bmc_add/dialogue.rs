@@ -1,6 +1,5 @@
 //! The questions of `apelora bmc add` about one member, and the flags that answer them.
 
-use crate::commands::bmc_unmapped::IPMI_SCHEME;
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
@@ -18,6 +17,7 @@ use crate::cli::{BmcAnswerArgs, MapProvider};
 use crate::command_error::CommandError;
 use crate::commands::bmc_certificate;
 use crate::commands::bmc_map::MEMBER_PLACEHOLDER;
+use crate::commands::bmc_unmapped::IPMI_SCHEME;
 use crate::output::print_message;
 use crate::printable::printable;
 use crate::prompt;

@@ -134,6 +134,7 @@ fn text_from_the_bmc_is_bounded_and_has_no_secret_or_control_character() {
     {
         let output = lone.run_trusting(command, PASSWORD, more);
         assert_shows(&output, 0, &["xxxx…", "left out"]);
+        assert_eq!(output.err.contains("could guess the password"), command == "record", "{output:?}");
         assert!(
             !output.out.contains(['\u{1b}', '\u{9b}', '\u{202e}']) && !output.out.contains("t0k3n"),
             "{output:?}"
@@ -173,8 +174,8 @@ fn each_of_several_systems_is_checked_unless_one_is_named() {
     assert_eq!(lone.run_trusting("check", PASSWORD, &["--system", "/redfish/v1/Systems/Host"]).code, 0);
     assert_shows(
         &lone.run_trusting("check", PASSWORD, &["--system", "Host"]),
-        1,
-        &["Correct the user name or --system"],
+        2,
+        &["--system is no path of a system"],
     );
 }
 
@@ -203,4 +204,19 @@ fn a_member_is_recorded_with_its_stored_password_and_a_commented_map() {
     let recorded = bmcs.run(&["record", "s1", "--output", "-"]);
     assert_eq!(recorded.json()["system"][0]["Manufacturer"], "Dell");
     assert!(passwords.values().all(|password| !recorded.out.contains(password)), "{recorded:?}");
+}
+
+#[test]
+fn a_member_with_a_named_system_gets_a_wrong_password_only_once() {
+    let lone = Lone::start(Personality::Dell);
+    let fingerprint = lone.run("check", PASSWORD, &[]).err;
+    let entry = json!({"provider": "redfish", "address": lone.address, "user": "fence", "uuid": UUID,
+        "secret": "APELORA_BMC_SECRET_S1", "system": "/redfish/v1/Systems/System.Embedded.1",
+        "certificate_sha256": fingerprint.split_once("--fingerprint ").unwrap().1.trim()});
+    let map = lone.dir.path().join("bmc.json");
+    fs::write(&map, json!({"members": {"s1": entry}}).to_string()).unwrap();
+    let arguments = ["bmc", "record", "s1", "--bmc-map", map.to_str().unwrap(), "--output", "-"];
+    let refused = run(lone.dir.path(), &[("APELORA_BMC_SECRET_S1", "wrong-one")], &arguments);
+    assert_eq!(refused.json()["check"][0]["failure"], "http_auth");
+    assert_eq!(lone.server.stats().requests(), 1);
 }
