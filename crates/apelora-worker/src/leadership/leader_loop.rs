@@ -1,8 +1,6 @@
 //! The leader loop: passes events to the supervisor and the recovery machine, and carries out their effects.
 //! The loop makes no decisions itself.
 
-use super::status_snapshot::BuiltStatus;
-use apelora_leader::recovery::StartLimit;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +10,7 @@ use apelora_fencing::proof::{SendPermit, SendReport};
 use apelora_fencing::write::Committed;
 use apelora_fencing::{BootTime, HolderId, MemberName, Ticket};
 use apelora_leader::event::EffectOutcome;
-use apelora_leader::recovery::{Notification, RecoveryEvent};
+use apelora_leader::recovery::{Notification, RecoveryEvent, StartLimit};
 use apelora_leader::supervisor::{Leadership, SupervisorSettings};
 use apelora_leader::{Event, Recovery, Standby, Supervisor};
 use apelora_lease::Roster;
@@ -31,6 +29,7 @@ use super::node_keeper::NodeKeeper;
 use super::pass::PassReading;
 use super::reporter::{Reporter, report_health};
 use super::status_publisher::StatusPublisher;
+use super::status_snapshot::BuiltStatus;
 use super::subscription;
 use super::term::LeaderTerm;
 use crate::notice::{Notice, StepDownReason};

@@ -76,7 +76,7 @@ impl Reporter {
     pub(super) fn complete(&mut self, context: &WorkerContext, built: &mut BuiltStatus) {
         let status = &mut built.document;
         (status.worker, status.settings) =
-            (context.config.host.clone(), settings(&context.config, self.status.enabled()));
+            (context.config.host.clone(), settings(&context.config, built.enabled));
         let notice = self.roster_problem.clone().map(|problem| Notice::RosterUnusable { problem });
         status.roster_problem = notice.map(|notice| notice.to_string());
         status.layout = context.cluster.layout();

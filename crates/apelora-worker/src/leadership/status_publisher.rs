@@ -54,7 +54,7 @@ impl StatusPublisher {
     ///
     /// Until the document is complete, and for a limited time, the last leader's document stays.
     pub(super) fn publish(&mut self, built: BuiltStatus) {
-        let BuiltStatus { at: now, taken_at, document: status, sample, is_complete } = built;
+        let BuiltStatus { at: now, taken_at, document: status, sample, is_complete, .. } = built;
         if !is_complete && now.since(*self.incomplete_since.get_or_insert(now)) < 2 * INTERVAL {
             return;
         }
