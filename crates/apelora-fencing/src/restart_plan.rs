@@ -409,6 +409,14 @@ impl<'a> Targets<'a> {
         plans
     }
 
+    /// Whether [`Self::plan`] would restart any of `requests`.
+    pub fn would_restart_any(self, requests: &[Request<'_>]) -> bool {
+        let restarts_any =
+            |targets: Self| targets.plan(requests).iter().any(|plan| matches!(plan, RestartPlan::Restart(_)));
+        // The slow search for another arrangement never takes a target away, so it is rarely needed here.
+        restarts_any(Self { search_steps: 0, ..self.clone() }) || restarts_any(self)
+    }
+
     /// Returns how much more memory every member can use before one of `requests` finds no room, in bytes.
     ///
     /// Returns `None` if `limit` is not enough for that. Nothing is rearranged, so a real plan may need less room.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::ClusterView;
 use apelora_fencing::network_lease::{CutOffPlan, ValveGap};
-use apelora_fencing::restart_plan::{Instance, Request, RestartPlan};
+use apelora_fencing::restart_plan::{Instance, Request};
 
 use super::Recovery;
 use crate::supervisor::Supervisor;
@@ -57,7 +57,7 @@ impl Recovery {
             let bypasses_valve = is_cut_off && valve_gap(supervisor, instance).is_some();
             Some(Request { start: self.should_start(id)?, bypasses_valve, ..instance.into() })
         });
-        let plans = self.targets(supervisor, view, Some(member), &[])?.plan(&requests.collect::<Vec<_>>());
-        Some(plans.iter().any(|plan| matches!(plan, RestartPlan::Restart(_))))
+        let targets = self.targets(supervisor, view, Some(member), &[])?;
+        Some(targets.would_restart_any(&requests.collect::<Vec<_>>()))
     }
 }
