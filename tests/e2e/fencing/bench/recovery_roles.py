@@ -57,6 +57,8 @@ class Case:
     leads_workers: bool = False
     has_bmc: bool = True
     loses_bmc: bool = False
+    # Its BMC then still answers, and reads Off.
+    loses_power: bool = False
     has_lease: bool = False
     grace_period: int = GRACE_PERIOD
 
@@ -64,6 +66,7 @@ class Case:
 CASES = {
     "no-role": Case(),
     "no-role-short-grace": Case(grace_period=20),
+    "no-role-power-loss": Case(loses_power=True),
     "no-role-dead-bmc": Case(loses_bmc=True, has_lease=True),
     "incus-leader": Case(leads_incus=True),
     "leading-worker": Case(leads_workers=True),
@@ -175,6 +178,8 @@ class Crash:
                 agents.kill(victim)
                 if case.loses_bmc:
                     bmcs.tell(f"trouble {victim} unreachable")
+                if case.loses_power:
+                    bmcs.tell(f"lose {victim}")
 
             crashed_at, start = self.crash(CYCLE, end_the_rest)
             power_offs = int(case.has_bmc and not case.loses_bmc)
@@ -192,11 +197,12 @@ class Crash:
         intent = min(times("intent", "bar_intent"))
         # After the loss of its leader, Incus first lists all members as Offline.
         others_online = [at for at in times("seen", about="as Online") if at < intent]
+        readings = times("power_read", about="reads Off") + times("fenced")
         ends = {
             "until a worker leads": min(times("elected", about="")) if self.case.leads_workers else crashed_at,
             "until it reads that member alone as Offline": max([min(times("grace")), *others_online]),
             "the rest of the grace period": intent,
-            "until the first Off, or the bar's proof": min(times("power_read", about="reads Off") + times("fenced")),
+            "until the first Off, or the bar's proof": min(at for at in readings if at > intent),
             "until the start is requested": start.begin,
             "the start": start.end,
         }

@@ -12,6 +12,7 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterable
+from typing import Any
 
 from incus_cluster import SCRIPT, Cluster, Refused
 
@@ -67,12 +68,17 @@ class OperationLog:
             command = ["bash", str(SCRIPT), "monitor", member, str(cluster.folder)]
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, start_new_session=True)
 
-    def succeeded(self, description: str) -> list[Period]:
+    def events(self) -> list[Any]:
         # What follows the last line break is still being written.
-        events = [json.loads(line) for line in self.path.read_text().split("\n")[:-1] if line]
+        return [json.loads(line) for line in self.path.read_text().split("\n")[:-1] if line]
+
+    def count_failed(self) -> int:
+        return sum(event["metadata"]["status"] == "Failure" for event in self.events())
+
+    def succeeded(self, description: str) -> list[Period]:
         return [
             Period(seconds(event["metadata"]["created_at"]), seconds(event["timestamp"]))
-            for event in events
+            for event in self.events()
             if (event["location"], event["metadata"]["description"], event["metadata"]["status"])
             == (self.member, description, "Success")
         ]
