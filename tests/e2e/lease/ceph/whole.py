@@ -19,7 +19,7 @@ from guests.lease import ceph
 from guests.lease.lab import DISKS, Lab
 from guests.lease.leader import BARRED_REBOOT, LEASE
 from guests.lease.member import boot_id, expect_closed, ipv4, reboot
-from guests.lease.whole import cables, clock, formation, ledger, saved
+from guests.lease.whole import cables, clock, formation, ledger, saved, timeline
 from guests.lease.whole.formation import CONTAINER, VIRTUAL_MACHINE
 from guests.lease.whole.installation import ask, wait_until_protected
 from guests.lease.whole.ledger import CACHED, SYNCED, VM, Client, Ledgers
@@ -46,6 +46,7 @@ class Site:
         self.make_gateway(self.victim)
         self.others = [server for server in rack.servers if server is not self.victim]
         equal(self.places(), dict.fromkeys((CONTAINER, VIRTUAL_MACHINE), self.victim.name), "the instances' members")
+        timeline.watch(self.others)
         leader = ask(first, "member list")["leader"]["worker"]
         lab.note(f"{self.victim.name} is the gateway, and has both instances; the leading worker is {leader}")
 
@@ -108,11 +109,19 @@ class Site:
     def expect_recovery(self, event: str, since: float, proof: str, start: int = 2) -> Ledgers:
         self.expect_answer(event, since, start)
         ledgers = self.expect_writes(start)
+        self.note_waits(since, start)
         equal(self.proofs(), {self.victim.name: proof}, "proofs")
         places = self.places()
         assert len(places) == 2 and self.victim.name not in places.values(), places
         assert not any(server.was_reset() for server in self.others)
         return ledgers
+
+    def note_waits(self, failed_at: float, start: int) -> None:
+        answered_at = next(answer.at for answer in self.client.since(failed_at) if answer.start == start)
+        lines = timeline.collect(self.others, failed_at, answered_at)
+        timeline.save(lines, self.lab.logs / "timeline.txt")
+        for text in timeline.describe(lines):
+            self.lab.note(text)
 
     def expect_nobody_fenced(self) -> None:
         """The audit trail also has a row for a power-off that a guard has refused."""
