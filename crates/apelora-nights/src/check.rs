@@ -37,6 +37,8 @@ pub enum Check {
     ExitCode {
         command: Command,
         code: u64,
+        /// Whether the command must exit with `code`, or with any other.
+        is_expected: bool,
     },
 }
 
@@ -96,12 +98,8 @@ pub(crate) const CHECKS: &[Phrase<Check>] = &[
     ("WORKER is not ready", |f| Ok(Check::Ready { worker: f.workers[0], ready: false })),
     ("apelora COMMAND does not say TEXT", |f| command_check(f, false, false)),
     ("apelora COMMAND says TEXT", |f| command_check(f, false, true)),
-    ("apelora COMMAND exits with N", |f| {
-        Ok(Check::ExitCode {
-            command: Command { tenant: false, arguments: f.command.clone() },
-            code: f.numbers[0],
-        })
-    }),
+    ("apelora COMMAND does not exit with N", |f| Ok(exit_code_check(f, false))),
+    ("apelora COMMAND exits with N", |f| Ok(exit_code_check(f, true))),
     ("as a tenant apelora COMMAND does not say TEXT", |f| command_check(f, true, false)),
     ("as a tenant apelora COMMAND says TEXT", |f| command_check(f, true, true)),
 ];
@@ -120,6 +118,11 @@ fn started_before(captures: &Captures, gap: Duration) -> Result<Check, String> {
         second: captures.names[1].clone(),
         gap,
     })
+}
+
+fn exit_code_check(found: &Captures, is_expected: bool) -> Check {
+    let command = Command { tenant: false, arguments: found.command.clone() };
+    Check::ExitCode { command, code: found.numbers[0], is_expected }
 }
 
 fn command_check(captures: &Captures, tenant: bool, says: bool) -> Result<Check, String> {

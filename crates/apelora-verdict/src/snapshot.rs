@@ -240,7 +240,7 @@ impl Snapshot {
         if !self.stored.has_majority {
             let age = self.pass_age().map_or_else(String::new, |age| format!(" is from {} and", ago(age)));
             return format!(
-                "The database of this host has no quorum, so nothing can be changed or fenced from here. What is \
+                "The database on this host has no quorum, so nothing can be changed or fenced from here. What is \
                  shown{age} may be outdated: check the status on another host, or reconnect this one to the others."
             );
         }

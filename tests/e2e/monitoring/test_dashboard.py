@@ -106,8 +106,9 @@ class Site:
         url = f"sqlite://{database}"
         self.leader_port, self.standby_port, self.port = worker_port(self.demo), free_port(), free_port()
         eventually(lambda: "\napelora_supervisor_leader 1" in scrape(self.leader_port), PATIENCE, "a leader")
-        # The verdict is down until the leader's first report, and then at risk until the BMCs are checked.
+        self.switch("disable", "--reason", "for outdated metrics")
         outdated = eventually(self.metrics_at_risk, PATIENCE, "the verdict at risk")
+        self.switch("enable")
         assert "\napelora_cluster_members 4" in outdated, outdated
         frozen_port = stack.enter_context(frozen_server(outdated))
 
@@ -138,6 +139,10 @@ class Site:
         self.began = int(time.time())
         stack.enter_context(running(command, work / "prometheus.log"))
         eventually(self.is_ready, PATIENCE, f"Prometheus, see {work}/prometheus.log")
+
+    def switch(self, *command: str) -> None:
+        line = [APELORA, *command, "--endpoint", self.demo.url]
+        subprocess.run(line, env=self.demo.environment, check=True, stdin=subprocess.DEVNULL, timeout=PATIENCE)
 
     def metrics_at_risk(self) -> str:
         """The demo's metrics if its verdict is at risk, and otherwise nothing."""

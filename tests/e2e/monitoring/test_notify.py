@@ -277,7 +277,7 @@ def test_mail(stack: Stack, work: pathlib.Path) -> None:
         equal((message["From"], message["Auto-Submitted"]), ("Apelora <apelora@example.org>", "auto-generated"))
         assert message["Date"].datetime and message["Message-ID"].endswith("@example.org>"), message
         assert_inert(message.get_content())
-        equal(receiver.mails[0][1]["Subject"][:28], "Apelora: Messages are set up")
+        equal(receiver.mails[0][1]["Subject"][:33], "Apelora: Notifications are set up")
 
     notify(server, "add", "mail", f"smtp://ops:SECRET@localhost:{starttls.port}", "--name", "wrong", *to)
     assert "SMTP 535 5.7.8; check the user and the password" in notify(server, "test", "wrong", code=1)
@@ -291,7 +291,7 @@ def test_a_rejected_and_a_slow_mail(stack: Stack, work: pathlib.Path) -> None:
     server, relay = start_server(stack, work), MailServer(stack, "none")
     relay.spam, relay.slow = "lottery", "n-slow"
     notify(server, "add", "mail", f"smtp+plain://127.0.0.1:{relay.port}", "--to", "a@example.org")
-    relay.wait_for("Messages are set up")
+    relay.wait_for("Notifications are set up")
     hold(server, "n-spam", "lottery")
     wait(lambda: "SMTP 554 5.7.1;" in server.log(), "the refusal is logged with its enhanced code")
     hold(server, "n-slow")

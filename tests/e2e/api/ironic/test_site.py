@@ -107,7 +107,7 @@ def install():
     chat = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Chat)
     threading.Thread(target=chat.serve_forever, daemon=True).start()
     apelora(ANNA, "notify", "add", "slack", f"http://127.0.0.1:{chat.server_port}/hook")
-    told("Messages are set up", "No node is held")
+    told("Notifications are set up", "No node is held")
 
 
 def two_teams():

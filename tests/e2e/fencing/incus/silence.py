@@ -26,7 +26,7 @@ def begin(site, stack):
     eventually(lambda: verdict(site)["level"] == "protected", LONG, "the cluster is protected")
     hook = Webhook(stack)
     apelora("notify", "add", "slack", hook.url, "--only-needs-person", APELORA_ENDPOINT=site.server.url)
-    hook.wait_for("Messages are set up")
+    hook.wait_for("Notifications are set up")
     return lambda: [json.dumps(request.json) for request in hook.accepted[1:]]
 
 

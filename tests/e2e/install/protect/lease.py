@@ -97,7 +97,7 @@ def kill(site: Site, failed: Server) -> None:
         failed.kill()
         restarted_at = site.restarts_elsewhere(failed, killed_at, "cut-off")
         assert restarted_at > killed_at + WAIT - 2 * ASK_INTERVAL, "the peers have not waited for the lease"
-        title = f"Recovery of {failed.name} has ended"
+        title = f"Failover of {failed.name} has ended"
         summaries = wait(lambda: [one.json for one in told[earlier:] if title in one.json["title"]], title)
         assert f"{site.writers[failed.name].name} runs again" in summaries[0]["message"], summaries
         assert "its BMC" not in summaries[0]["message"], summaries
@@ -124,7 +124,7 @@ def shows_what_the_runbook_says(host: Host) -> None:
     assert_shows(host.type("cat /run/motd.d/apelora-valve", {}), login)
     for command, phrases in {
         "apelora network-lease show": ["CLOSED", "no answer"],
-        "apelora status": ["has no quorum", "may be isolated"],
+        "apelora status": ["The database on this host has no quorum", "may be isolated"],
         "apelora-galera status": ["no majority"],
     }.items():
         screen = host.type(f"{command} || true", {})

@@ -94,7 +94,7 @@ class Reader:
         elif command.startswith("apelora bmc add"):
             assert "Every member has a BMC" in screen, screen
         elif command.startswith("apelora notify add"):
-            equal(self.lab.receiver.wait_for("Messages are set up").json["topic"], command.rpartition("/")[2])
+            equal(self.lab.receiver.wait_for("Notifications are set up").json["topic"], command.rpartition("/")[2])
             assert "dry_run" in findings(host), "protection is on before the last command"
             host.run(page.quoted("apelora audit list"))
         elif command == "apelora enable":
@@ -130,7 +130,7 @@ class Reader:
 
         cut_at = time.monotonic()
         lab.cluster.script("cut", failed, "all")
-        message = wait(lambda: self.message(f"Recovery of {failed} has ended"), "the summary arrives")
+        message = wait(lambda: self.message(f"Failover of {failed} has ended"), "the summary arrives")
         print(f"# {message.at - cut_at:.0f} s after the cut: {message.json['title']} | {message.json['message']!r}")
         assert f"{failed} is fenced (BMC power-off). web runs again" in message.json["message"]
         equal(lab.bmcs.asked(), {member: int(member == failed) for member in lab.cluster.machines}, "power-offs")

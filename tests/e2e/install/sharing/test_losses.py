@@ -97,7 +97,7 @@ class TestRestore(Story):
         self._hold("hardware_failure")
         self.s1.power_off()
         told = self.s1.run("db", "restore", self.backup)
-        for line in r"NO MESSAGES.*: on-call\.", r"again.*: old\.", r"GONE: hardware_failure on n1\.":
+        for line in r"NO NOTIFICATIONS.*: on-call\.", r"again.*: old\.", r"GONE: hardware_failure on n1\.":
             assert re.search(line, told), told
 
     def test_refused(self):

@@ -146,7 +146,7 @@ fn an_instance_that_somebody_else_moved_is_left_to_them() {
     for (step, member, detail) in [
         (RestartStep::Planned, "s3", "it was moved to s3 manually; Apelora leaves it there"),
         (RestartStep::Starting, "s3", "it was moved to s3 manually; Apelora leaves it there"),
-        (RestartStep::Starting, "s1", "somebody moved it back to s1; it is left to them"),
+        (RestartStep::Starting, "s1", "it was moved back to s1 manually; Apelora leaves it there"),
     ] {
         assert_eq!(
             Rig::new(step).see(member, InstanceState::Stopped),

@@ -241,10 +241,10 @@ async fn mismatch(harness: &Harness, check: &Check, since_last_step: bool) -> Re
             let (status, answer) = harness.get(*worker, "/readyz").await?;
             unless((status == 200) == *ready, format!("/readyz answers {status} {answer}"))
         }
-        Check::ExitCode { command, code } => {
+        Check::ExitCode { command, code, is_expected } => {
             let done = harness.command(command).await?;
             unless(
-                u64::try_from(done.code) == Ok(*code),
+                (u64::try_from(done.code) == Ok(*code)) == *is_expected,
                 format!("it exits with {}: {}", done.code, done.text()),
             )
         }
