@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use apelora_fencing::bmc_map::{MapState, SecretName};
 use apelora_fencing::storage_lease::LeaseConfig;
@@ -20,6 +21,12 @@ use crate::command_error::CommandError;
 use crate::config::{BmcSettings, EnvVars, Installation, Provenance, UsageError, WorkerOptions};
 use crate::{filesystem, logging, signals, system, systemd};
 
+/// How long an idle thread for blocking work is kept.
+///
+/// Tokio wakes such threads in turn, so its default of 10 s keeps dozens after a burst. The allocators then retain the
+/// memory of a status document for each thread.
+const IDLE_THREAD_LIFETIME: Duration = Duration::from_millis(250);
+
 pub(super) fn run(args: WorkerArgs, environment: &EnvVars) -> Result<(), CommandError> {
     let (settings, provenance) = args.config.load_for_service(environment.clone())?;
     let warning = filesystem::check(&settings.database.database_url)?;
@@ -32,7 +39,10 @@ pub(super) fn run(args: WorkerArgs, environment: &EnvVars) -> Result<(), Command
     let providers = provider_settings(&settings.bmcs, environment);
     // Without a BMC map, no password is asked for.
     let secrets = Arc::new(passwords(&settings.bmcs.bmc_map.clone().unwrap_or_default()).logging());
-    let runtime = tokio::runtime::Runtime::new()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .thread_keep_alive(IDLE_THREAD_LIFETIME)
+        .build()?;
     let result = runtime.block_on(async {
         let stop = signals::shutdown_signal()?;
         log_warnings(&settings, &provenance).await;
