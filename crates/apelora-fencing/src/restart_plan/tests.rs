@@ -150,6 +150,21 @@ fn virtual_machines_are_rearranged_if_only_that_makes_room() {
 }
 
 #[test]
+fn would_restart_any_agrees_with_the_plan() {
+    let capacity = capacity(&[member("s2", 10), member("s3", 6)]);
+    let stopped = Instance { was_running: false, ..vm("stopped", 1) };
+    for (instances, expected) in [
+        (vec![], false),
+        (vec![vm("a", 11), stopped], false),
+        (vec![vm("a", 11), vm("b", 10)], true),
+        (vec![vm("a", 6), vm("b", 5), vm("c", 5)], true),
+    ] {
+        let requests: Vec<_> = instances.iter().map(Request::from).collect();
+        assert_eq!(targets(&capacity).would_restart_any(&requests), expected, "{instances:?}");
+    }
+}
+
+#[test]
 fn a_member_with_a_bad_health_is_chosen_last_and_never_excluded() {
     let members = [
         member_with_health("s2", 64, Health::Critical),
