@@ -132,7 +132,8 @@ class Reader:
         lab.cluster.script("cut", failed, "all")
         message = wait(lambda: self.message(f"Failover of {failed} has ended"), "the summary arrives")
         print(f"# {message.at - cut_at:.0f} s after the cut: {message.json['title']} | {message.json['message']!r}")
-        assert f"{failed} is fenced (BMC power-off). web runs again" in message.json["message"]
+        assert message.json["message"].startswith(f"{failed} is fenced (BMC power-off). No instance is down.")
+        assert "\nweb runs again." in message.json["message"]
         equal(lab.bmcs.asked(), {member: int(member == failed) for member in lab.cluster.machines}, "power-offs")
         instance.counts(starts=2)
         assert len(instance.where()) == 1 and instance.where() != [failed], instance.where()

@@ -69,7 +69,7 @@ def a_dead_database_host_is_replaced_by_one_with_a_new_address(lab: Lab) -> None
 
     before = roles(survivors[0])
     refused = survivors[0].attempt(f"apelora host remove {survivors[1].name} --yes")
-    assert refused.returncode == 1 and "majority" in refused.stderr, refused
+    assert refused.returncode == 1 and "quorum" in refused.stderr, refused
     equal(roles(survivors[0]), before, "the hosts after a refusal")
 
     new = lab.new_server()

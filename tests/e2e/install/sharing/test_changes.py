@@ -341,7 +341,7 @@ class TestFailures(FourHosts):
 
     def test_remove(self):
         """a running host that is removed deletes its copy, and the command names its passwords"""
-        self.s1.refuses(["host", "remove", "s1", "s2", "s3", "s4", "--yes"], "majority")
+        self.s1.refuses(["host", "remove", "s1", "s2", "s3", "s4", "--yes"], "quorum would be lost")
         told = self.s1.run("host", "remove", "s4", "--yes")
         assert all(name in told and value not in told for name, value in self.lab.bmc_passwords.items()), told
         self._check_has_left(self.all.pop())
@@ -457,7 +457,7 @@ class TestJoins(Story):
         """two lost hosts of three are removed together, and changes go on"""
         self.s2.power_off()
         self.s3.power_off()
-        self.s1.refuses(["host", "remove", "s2", "--yes"], "nothing was changed", "majority")
+        self.s1.refuses(["host", "remove", "s2", "--yes"], "nothing was changed", "needs a quorum")
         assert "no further failure is survived" in self.s1.run("host", "remove", "s2", "s3", "--yes")
         self.s1.add_user("cy")
         equal(self.s1.states(), {"s1": "current"})
