@@ -43,6 +43,7 @@ fn status(s3: MemberState, findings: &[Finding], down: &[&str]) -> Status {
         shown_state: None,
         sentence: String::new(),
         protected: findings.is_empty(),
+        why_unprotected: None,
         cause: None,
         planned_work: false,
         instances: 2,

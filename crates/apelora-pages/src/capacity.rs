@@ -19,7 +19,7 @@ pub fn capacity(viewer: &Viewer, capacity: &Capacity, query: &str) -> String {
         Some(_) => Tone::Wait,
         None => Tone::Wrong,
     };
-    let details = capacity.caveats.iter().chain([&capacity.sentence]);
+    let details = capacity.details.iter().chain([&capacity.sentence]);
     let headline = details.fold(Headline::new(tone, &capacity.title), Headline::with_detail);
     let largest = capacity.servers.iter().filter_map(|server| server.total_bytes).max().unwrap_or_default();
     let stuck: Vec<_> = failed.iter().flat_map(|it| &it.restarts).filter(|it| it.target.is_none()).collect();
@@ -41,7 +41,7 @@ pub fn capacity(viewer: &Viewer, capacity: &Capacity, query: &str) -> String {
                 }
             }
             p.quiet { "Choose a server to see where its instances would go." }
-            @if let Some(ServerMemory { name, unprotected_because: Some(cause), restarts, .. }) = failed {
+            @if let Some(ServerMemory { name, why_unprotected: Some(cause), restarts, .. }) = failed {
                 p #unprotected {
                     (badge(Tone::Wait, "Not protected")) " " (name) ": " (prose(cause)) "."
                     @if !restarts.is_empty() { " The bars show only where there is room." }
@@ -82,8 +82,7 @@ fn row(server: &ServerMemory, failed: Option<&ServerMemory>, largest: u64) -> Ma
     let arriving =
         failed.iter().flat_map(|it| &it.restarts).filter(|it| it.target.as_ref() == Some(&server.name));
     let arriving: Vec<_> = arriving.collect();
-    let verb =
-        if failed.is_some_and(|it| it.unprotected_because.is_some()) { "Has room for " } else { "Takes " };
+    let verb = if failed.is_some_and(|it| it.why_unprotected.is_some()) { "Has room for " } else { "Takes " };
     let added = arriving.iter().map(|restart| restart.bytes).fold(0, u64::saturating_add);
     html! {
         li.chosen[is_failed] id={ "memory-" (url_encode(&server.name)) } {

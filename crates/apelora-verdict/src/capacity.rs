@@ -10,6 +10,7 @@ use apelora_status::document::PlanKind;
 
 use crate::facts::{Facts, Server};
 use crate::instances::{Placed, place};
+use crate::released_wording::released;
 use crate::text::{Names, group};
 
 type Inventory<'a> = BTreeMap<(&'a str, &'a str), &'a Instance>;
@@ -37,9 +38,11 @@ pub fn capacity(facts: &Facts<'_>, reading: Option<&Capacity>, inventory: &[&Ins
     let describe = |server: &Server<'_>| {
         let own =
             placed.iter().filter(|instance| instance.member == server.name && server.runs() && is_watched);
+        let why_unprotected = status.server(server.name.as_str()).and_then(|it| it.why_unprotected.clone());
         ServerMemory {
             restarts: own.filter_map(|instance| planned_restart(instance, &settings)).collect(),
-            unprotected_because: status.server(server.name.as_str()).and_then(|it| it.cause.clone()),
+            unprotected_because: why_unprotected.as_deref().map(released),
+            why_unprotected,
             ..memory(server, reading)
         }
     };
@@ -58,7 +61,8 @@ pub fn capacity(facts: &Facts<'_>, reading: Option<&Capacity>, inventory: &[&Ins
         tightest,
         is_short: matches!(headroom, Headroom::Short(_)),
         title,
-        caveats,
+        caveats: caveats.iter().map(|caveat| released(caveat)).collect(),
+        details: caveats,
         sentence: headroom.describe(&servers),
         servers,
     }
@@ -93,7 +97,7 @@ impl NextFailure {
             all if all == running.len() => NONE.to_owned(),
             _ => format!("{unprotected} {} not protected against one more failure.", unprotected.is()),
         };
-        let causes = group(running.iter().filter_map(|it| Some((it.cause.as_ref()?, &it.name))));
+        let causes = group(running.iter().filter_map(|it| Some((it.why_unprotected.as_ref()?, &it.name))));
         let named = causes.iter().take(CAUSES_MAX).map(|(cause, members)| {
             format!("{members} {} not protected{} {cause}.", members.is(), members.pick(":", ". For each,"))
         });
@@ -165,6 +169,7 @@ fn memory(server: &Server<'_>, reading: Option<&Capacity>) -> ServerMemory {
         total_bytes: known.map(|(total, _)| *total),
         used_bytes: known.map(|(total, free)| total.saturating_sub(free.ordinary)),
         unknown_because: cause.map(str::to_owned),
+        why_unprotected: None,
         unprotected_because: None,
         restarts: Vec::new(),
     }

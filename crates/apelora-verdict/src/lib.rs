@@ -24,6 +24,7 @@ pub mod move_back;
 mod notes;
 mod protection;
 mod quorum;
+mod released_wording;
 mod server_state;
 mod snapshot;
 mod succession;
@@ -47,6 +48,7 @@ pub use world_view::WorldView;
 
 use crate::instances::Placed;
 use crate::protection::{Cause, Protection};
+use crate::released_wording::released;
 use crate::server_state::Description;
 use crate::text::Names;
 
@@ -183,6 +185,8 @@ fn server_status(
     let causes = protection.map(|protection| protection.causes.as_slice());
     let proofs = protection.filter(|it| it.causes.is_empty()).into_iter().flat_map(|it| &it.proofs);
     let own = || placed.iter().filter(|instance| instance.member == server.name);
+    let why_unprotected =
+        causes.map_or(Some("it is not monitored".to_owned()), |causes| causes.first().map(Cause::summary));
     ServerStatus {
         name: server.name.to_string(),
         state: server.condition.state,
@@ -195,8 +199,8 @@ fn server_status(
         cut_off: server.is_cut_off(),
         away: server.away().map(|away| away.names.clone()).unwrap_or_default(),
         stays_away: server.away().map(|away| away.staying.clone()).unwrap_or_default(),
-        cause: causes
-            .map_or(Some("it is not monitored".to_owned()), |causes| causes.first().map(Cause::summary)),
+        cause: why_unprotected.as_deref().map(released),
+        why_unprotected,
         planned_work: server.is_in_planned_work(),
         instances: own().count(),
         immovable: own().filter(|instance| instance.is_immovable()).map(Placed::label).collect(),

@@ -123,13 +123,13 @@ pub(crate) fn causes<'a>(facts: &Facts<'a>, leading: &CurrentPass<'_>, placed: &
     let witnesses = peers_for_proof(facts.members().filter(is_seated).count());
     let of_server = |server: &Server<'_>| match server.condition.state {
         _ if server.is_in_planned_work() => Cause::Away("it is in planned maintenance").into(),
+        _ if server.is_cut_off() => Cause::Away("it is fenced (network lease)").into(),
         _ if server.is_off() => Cause::Away("it is fenced").into(),
         MemberState::Unknown if server.runs() => Cause::OtherVersion.into(),
         MemberState::Unknown => Cause::Away("its state is unknown").into(),
         MemberState::Booting => Cause::Away("it may be booting").into(),
         _ if !server.runs() && server.is_evacuated() => Cause::Away("it is unreachable").into(),
         _ if !server.runs() => Cause::Away("it is offline").into(),
-
         _ => {
             let mut protection = of_running_server(server, leader.as_ref(), &workers, placed, witnesses);
             protection.causes.extend(layout::causes(facts, leading.layout, server.name, placed));

@@ -139,7 +139,7 @@ fn capacity_is_green_and_promises_a_move_only_for_protected_servers() {
         let restart = json!({"instance": "web", "target": "s2", "bytes": 1, "sentence": ""});
         let response: Capacity = from_json(json!({
             "handles_failure": cause.is_none(), "current": true, "is_short": false, "title": "", "sentence": "",
-            "servers": [{"name": "s1", "unprotected_because": cause, "restarts": [restart]}, {"name": "s2", "restarts": []}],
+            "servers": [{"name": "s1", "why_unprotected": cause, "restarts": [restart]}, {"name": "s2", "restarts": []}],
         }));
         let page = capacity(&viewer(), &response, "fails=s1");
         let is_promised = [page.contains("now fine"), page.contains("Takes"), !page.contains("half or more")];

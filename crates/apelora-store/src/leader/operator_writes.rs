@@ -457,7 +457,8 @@ impl RetryableWrite for RecordRestore<'_> {
         let mut summary =
             "The database was restored: what happened after its backup is missing here.".to_owned();
         if !proven.is_empty() {
-            summary.push_str(&format!(" No longer fenced: {}.", proven.join(", ")));
+            // Programs compare this summary, so it keeps the released wording.
+            summary.push_str(&format!(" No longer proven off: {}.", proven.join(", ")));
         }
         let row = NewAuditRow {
             summary,

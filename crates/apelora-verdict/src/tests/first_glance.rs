@@ -162,7 +162,7 @@ fn capacity_begins_with_whether_one_more_failure_would_be_handled() {
     let answer = |cluster: &Cluster| {
         let capacity = capacity_with(cluster, [Some(50); 4], true, &[1]);
         assert_eq!(capacity.handles_failure, Some(!capacity.title.contains("against")));
-        format!("{} {}", capacity.title, capacity.caveats.join(" "))
+        format!("{} {}", capacity.title, capacity.details.join(" "))
     };
     let mut cluster = Cluster::new();
     cluster.member("s3").status.instances = vec![staying("cache", "s3", "local_storage")];

@@ -505,7 +505,7 @@ on_every_engine!(
         assert_eq!(store.record_restore(&stamp()).await.unwrap(), 3);
         assert!(!is_fenced().await, "it may have come back since the backup");
         let audited = lab.texts("SELECT summary FROM apelora_audit WHERE action = 'database.restored'").await;
-        assert!(matches!(&audited[..], [one] if one.ends_with("No longer fenced: dead.")), "{audited:?}");
+        assert!(matches!(&audited[..], [one] if one.ends_with("No longer proven off: dead.")), "{audited:?}");
         let deposed = leader.commit(watched("sent", 2)).await.result;
         assert_eq!(deposed, Err(CommitError::Deposed), "the worker was not stopped");
         let lease = store.lease().await.unwrap();
