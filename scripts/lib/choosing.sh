@@ -18,7 +18,7 @@ is_marked() { grep -qE "^$1( .*)? $2(:${FORMS[$1]:-})?( |\$)" scripts/lib/suites
 
 # Every suite, in the order in which they start.
 all_suites() {
-  { sed -n 's/^\([a-z][a-z-]*\).*/\1/p' scripts/lib/suites.txt && ls scripts/suites; } | awk '!seen[$0]++' |
+  { sed -n 's/^\([a-z][a-z0-9-]*\).*/\1/p' scripts/lib/suites.txt && ls scripts/suites; } | awk '!seen[$0]++' |
     while read -r name; do [[ ! -f scripts/suites/$name ]] || is_marked "$name" step || echo "$name"; done
 }
 

@@ -98,7 +98,7 @@ def test_newer_commits_of_the_base_do_not_count(checkout):
     newer = checkout.git("rev-parse", "HEAD")
     checkout.git("reset", "--quiet", "--hard", "HEAD~1")
     checkout.append("scripts/suites/new", "run() { true; }\n")
-    assert chosen(checkout, "--changed", newer).keys() == {"lint-scripts", "new", "runner"}
+    assert chosen(checkout, "--changed", newer).keys() == {"lint-scripts", "new", "runner", "rust"}
 
 
 def test_ci_has_the_real_systems_and_the_lints(checkout):

@@ -23,7 +23,7 @@ def test_every_short_suite_is_in_a_group_and_no_long_one_is():
 
 
 def test_every_suite_has_a_place_in_the_order():
-    listed = re.findall(r"^[a-z-]+", (ROOT / "scripts/lib/suites.txt").read_text(), re.MULTILINE)
+    listed = re.findall(r"^[a-z][a-z0-9-]*", (ROOT / "scripts/lib/suites.txt").read_text(), re.MULTILINE)
     assert sorted(listed) == sorted(SUITES)
 
 
