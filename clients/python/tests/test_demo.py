@@ -1,12 +1,13 @@
-"""What `apelora demo` prints works as printed."""
+"""The OpenStack client works with the demo, as its manual says."""
 
 import os
+import re
 import signal
 import subprocess
 
 from conftest import BIN, Cli
 
-from harness import APELORA
+from harness import APELORA, ROOT
 
 
 def test_demo(tmp_path):
@@ -20,10 +21,14 @@ def test_demo(tmp_path):
         stdout=subprocess.PIPE,
     )
     try:
-        lines = [""]
-        while "Ctrl-C" not in lines[-1]:
-            lines.append(next(process.stdout))
-        commands = [line for line in lines if line.startswith("baremetal ")]
+        url = next(line for line in process.stdout if line.startswith("Open ")).split()[1].removesuffix("/ui/")
+        documented = re.search(r"`(baremetal .*) node list --maintenance`", (ROOT / "docs/demo.md").read_text())
+        client = documented[1].replace("http://127.0.0.1:6385", url)
+        commands = [
+            f"{client} node list --maintenance --fields name owner maintenance_reason",
+            f"{client} node maintenance list rack2-n2",
+            f'{client} node maintenance add rack1-n1 --type hardware_failure --reason "disk 3"',
+        ]
         nodes, entries, added = (
             subprocess.run(["bash", "-c", line], env=home, check=True, text=True, capture_output=True).stdout
             for line in commands

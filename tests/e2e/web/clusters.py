@@ -46,7 +46,7 @@ def small_cluster():
         page.goto("/ui/settings")
         page.get_by_text("Add a target").click()
         page.get_by_label("Kind").first.select_option("slack")
-        page.get_by_label("Address.").fill(f"{webhook.url}/hook")
+        page.get_by_label("Address (").fill(f"{webhook.url}/hook")
         page.get_by_role("button", name="Add the target").click()
         page.get_by_role("button", name="Send a test").click()
         expect(page.locator("#notice")).to_contain_text("The target has accepted the test notification.")

@@ -169,9 +169,9 @@ async fn reach_step(fixture: &Fixture, step: Step) -> Result<Option<DatabaseLock
             sleep(Duration::from_secs(7)).await;
             return Ok(None);
         }
-        Step::Intent => drop(leader.wait_for_log("the decision to switch s3 off is stored").await),
+        Step::Intent => drop(leader.wait_for_log("the decision to power off s3 is stored").await),
         Step::Open | Step::Permit => {
-            leader.wait_for_log("the decision to switch s3 off is stored").await;
+            leader.wait_for_log("the decision to power off s3 is stored").await;
             fixture.set_api_fault(Some(&ApiFault::Slow(Duration::from_millis(1_500))));
             let bmc = fixture.site.bmc(VICTIM).unwrap();
             let (mut before, mut since) = (0, Instant::now());

@@ -59,7 +59,7 @@ pub(super) async fn sole_worker_pauses(
         only.wait_for_log_after(woken.0, "This worker no longer leads").await;
         only.wait_for_log_after(woken.0, "This worker leads (epoch ").await;
     }
-    only.wait_for_log_after(woken.0, "the decision to switch s3 off is stored").await;
+    only.wait_for_log_after(woken.0, "the decision to power off s3 is stored").await;
     // Seven seconds of the grace period had already passed. Had it not restarted, the power-off would have
     // begun immediately.
     assert!(woken.1.elapsed() > GRACE, "only {:?} after it went on", woken.1.elapsed());
@@ -92,7 +92,7 @@ pub(super) async fn cluster_hangs(engine: Engine, fault: &ApiFault) -> Result<St
     assert_eq!(leader.lines_with("This worker no longer leads"), Vec::<String>::new());
     let since = Instant::now();
     fixture.set_api_fault(None);
-    leader.wait_for_log("the decision to switch s3 off is stored").await;
+    leader.wait_for_log("the decision to power off s3 is stored").await;
     assert!(since.elapsed() > GRACE - Duration::from_secs(1), "only {:?}", since.elapsed());
     Ok(expect_fenced(fixture, incarnation).await)
 }
