@@ -35,7 +35,7 @@ def test_demo(tmp_path):
         )
         for wanted in ("rack1-n1", "rebalancing rack", "hardware_failure: Disk 3 has bad sectors"):
             assert wanted in nodes
-        for wanted in ("lessee", "owner", "system"):
+        for wanted in ("platform-team", "licence-team", "dc-operator"):
             assert f"| {wanted} " in entries
         assert "| held " in added
         process.send_signal(signal.SIGINT)
