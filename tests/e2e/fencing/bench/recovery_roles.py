@@ -197,7 +197,8 @@ class Crash:
         intent = min(times("intent", "bar_intent"))
         # After the loss of its leader, Incus first lists all members as Offline.
         others_online = [at for at in times("seen", about="as Online") if at < intent]
-        readings = times("power_read", about="reads Off") + times("fenced")
+        # Without power, the BMC reads Off already before the request.
+        readings = times("sent") if self.case.loses_power else times("power_read", about="reads Off") + times("fenced")
         ends = {
             "until a worker leads": min(times("elected", about="")) if self.case.leads_workers else crashed_at,
             "until it reads that member alone as Offline": max([min(times("grace")), *others_online]),

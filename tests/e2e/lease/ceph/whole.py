@@ -109,11 +109,11 @@ class Site:
     def expect_recovery(self, event: str, since: float, proof: str, start: int = 2) -> Ledgers:
         self.expect_answer(event, since, start)
         ledgers = self.expect_writes(start)
-        self.note_waits(since, start)
         equal(self.proofs(), {self.victim.name: proof}, "proofs")
         places = self.places()
         assert len(places) == 2 and self.victim.name not in places.values(), places
         assert not any(server.was_reset() for server in self.others)
+        self.note_waits(since, start)
         return ledgers
 
     def note_waits(self, failed_at: float, start: int) -> None:

@@ -16,14 +16,14 @@ OPERATIONS = "/run/operations.jsonl"
 LOG_FILES = ("/var/log/ceph/ceph.log", "/var/log/ovn/ovn-controller.log")
 # Prints when the container's web server began, in seconds since 1970.
 SERVER_BEGAN = """
-    for pid in $(pgrep -f 'httpd -h /dev/ww[w]'); do
+    for pid in $(pgrep --oldest -f 'httpd -h /dev/ww[w]'); do
         awk -v now="$(date +%s.%N)" 'NR == 1 { up = $1 } NR == 2 { printf "%f\\n", now - up + $22 / 100 }' \\
             /proc/uptime "/proc/$pid/stat"
     done
 """
 # Each wait ends with the first line that matches after the previous wait.
 WAITS = {
-    "detection": r'kind="grace"',
+    "detection": r'offline for .*kind="state"',
     "grace period": r'kind="(bar_)?intent"',
     "fencing": r'kind="fenced"',
     "checks before the move": rf"Migrating instance {CONTAINER}: Pending",
