@@ -15,7 +15,7 @@ use apelora_leader::supervisor::{Leadership, SupervisorSettings};
 use apelora_leader::{Event, Recovery, Standby, Supervisor};
 use apelora_lease::Roster;
 use tokio::sync::{Notify, mpsc, watch};
-use tokio::task::{AbortHandle, JoinError, JoinSet};
+use tokio::task::{AbortHandle, JoinError, JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, error};
 
@@ -239,7 +239,15 @@ impl LeaderLoop {
         }
         self.is_building_status = true;
         let sender = self.sender.clone();
-        self.tasks.spawn_blocking(move || sender.send(LoopMessage::StatusBuilt(Box::new(snapshot.build()))));
+        // A blocking task cannot be aborted, so in `tasks` it would delay a handover.
+        self.tasks.spawn(async move {
+            match spawn_blocking(move || snapshot.build()).await.map_err(JoinError::try_into_panic) {
+                Ok(built) => sender.send(LoopMessage::StatusBuilt(Box::new(built))),
+                Err(Ok(panic)) => std::panic::resume_unwind(panic),
+                // The runtime is shutting down.
+                Err(Err(_)) => {}
+            }
+        });
     }
 
     fn publish_status(&mut self, mut built: BuiltStatus) {
