@@ -20,6 +20,8 @@ const PHRASES: &[(&str, &str)] = &[
     ("none of them could fail over", "none of them could restart elsewhere"),
     ("failure domain would be offline", "failure domain would be silent"),
     ("never powers off its own host", "never switches off its own host"),
+    ("no way to power it off", "no way to switch it off"),
+    ("refused to power it off", "refused to switch it off"),
     ("own healing is enabled", "own healing is on"),
     ("dry run and powers nothing off", "dry run and switches nothing off"),
     ("another failover is in progress", "another server's failure is not dealt with yet"),
