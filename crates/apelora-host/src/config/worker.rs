@@ -48,7 +48,7 @@ settings! {
         /// grace period of an Offline member restarts from zero
         pass_interval_secs: u32 = Default("5"), "SECONDS", number(1..=10);
         /// How many instances a failover starts at the same time on each surviving server (1 to 64). The whole cluster
-        /// starts at most 64 at a time
+        /// starts at most 64 at a time. A start that takes over 20 s no longer counts
         starts_per_server: u32 = Default("4"), "COUNT", number(1..=64);
     }
 }
