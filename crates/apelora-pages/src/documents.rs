@@ -94,12 +94,17 @@ fn headings(events: &[Event<'_>]) -> Vec<Heading> {
     headings
 }
 
+/// Returns the id of `<a id="…">`, with which a renamed heading keeps its released URL fragment.
+fn alias(html: &str) -> Option<&str> {
+    html.strip_prefix("<a id=\"")?.strip_suffix("\">").filter(|id| slug(id) == *id)
+}
+
 fn slug(text: &str) -> String {
     let allowed = text.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
     allowed.map(|c| if c == ' ' { '-' } else { c }).collect::<String>().to_lowercase()
 }
 
-/// Renders a Markdown document as HTML, omitting any raw HTML that the Markdown contains.
+/// Renders a Markdown document as HTML, omitting all raw HTML except the [`alias`] of a heading.
 fn render(file: &str, mut events: Vec<Event<'_>>) -> Markup {
     for heading in headings(&events) {
         if let Event::Start(Tag::Heading { id, .. }) = &mut events[heading.index] {
@@ -119,7 +124,12 @@ fn render(file: &str, mut events: Vec<Event<'_>>) -> Markup {
             *dest_url = link_url(file, dest_url).unwrap_or_default().into();
             true
         }
-        Event::Html(_) | Event::InlineHtml(_) => false,
+        Event::InlineHtml(html) => {
+            let Some(id) = alias(html) else { return false };
+            *html = format!("<span id=\"{id}\"></span>").into();
+            true
+        }
+        Event::Html(_) => false,
         _ => true,
     });
     code_block::split_lines(&mut events);
@@ -201,21 +211,28 @@ pub(crate) mod tests {
     use super::*;
     use crate::layout::Section;
 
+    /// Returns the index of the heading, or of the alias within a heading, that has this URL fragment.
+    fn position(events: &[Event<'_>], anchor: &str) -> Option<usize> {
+        let is_alias =
+            |event: &Event<'_>| matches!(event, Event::InlineHtml(html) if alias(html) == Some(anchor));
+        let heading = headings(events).into_iter().find(|heading| heading.anchor == anchor);
+        heading.map(|heading| heading.index).or_else(|| events.iter().position(is_alias))
+    }
+
     /// Whether [`url`] leads to a document, and to one of its headings if `path` names one.
     pub(crate) fn exists(path: &str) -> bool {
         let (path, anchor) = path.split_once('#').unwrap_or((path, ""));
-        markdown(path).is_some_and(|text| {
-            anchor.is_empty() || headings(&parse(text)).iter().any(|heading| heading.anchor == anchor)
-        })
+        markdown(path).is_some_and(|text| anchor.is_empty() || position(&parse(text), anchor).is_some())
     }
 
     /// Returns all that is set as code in the document or section that [`url`] leads to.
     pub(crate) fn code_spans(path: &str) -> Vec<String> {
         let (path, anchor) = path.split_once('#').unwrap_or((path, ""));
         let events = parse(markdown(path).unwrap());
-        let headings = headings(&events);
-        let mut bounds = headings.iter().skip_while(|it| it.anchor != anchor).map(|it| it.index);
-        let section = &events[bounds.next().unwrap_or(0)..bounds.next().unwrap_or(events.len())];
+        let start = position(&events, anchor);
+        let end =
+            start.and_then(|start| headings(&events).iter().map(|it| it.index).find(|index| *index > start));
+        let section = &events[start.unwrap_or(0)..end.unwrap_or(events.len())];
         let code = |pair: &[Event<'_>]| match pair {
             [_, Event::Code(text)] | [Event::Start(Tag::CodeBlock(_)), Event::Text(text)] => {
                 Some(text.to_string())
@@ -240,6 +257,22 @@ pub(crate) mod tests {
             assert!(page.contains(part), "{part} in {page}");
         }
         assert!(!page.contains("script"), "{page}");
+    }
+
+    #[test]
+    fn renamed_heading_keeps_its_anchor() {
+        let markdown = "# <a id=\"old\"></a><a id=\"x\" onclick=\"y\"></a>New name";
+        assert_eq!(
+            render(SUMMARY, parse(markdown)).into_string(),
+            "<h1 id=\"new-name\"><span id=\"old\"></span>New name</h1>\n"
+        );
+    }
+
+    #[test]
+    fn every_released_anchor_exists() {
+        let released = include_str!("../tests/released-anchors.txt").lines();
+        let lost: Vec<_> = released.filter(|path| !exists(path)).collect();
+        assert!(lost.is_empty(), "add `<a id=\"ANCHOR\"></a>` to the headings that replace these: {lost:?}");
     }
 
     #[test]
@@ -314,8 +347,7 @@ pub(crate) mod tests {
                 }
                 let (path, anchor) = link.split_once('#').unwrap_or((&link, ""));
                 let target = if path.is_empty() { file.clone() } else { resolve_link(file, path) };
-                let has_anchor =
-                    |text: &String| headings(&parse(text)).iter().any(|heading| heading.anchor == anchor);
+                let has_anchor = |text: &String| position(&parse(text), anchor).is_some();
                 if !root.join(&target).exists()
                     || !(anchor.is_empty() || files.get(&target).is_some_and(has_anchor))
                 {

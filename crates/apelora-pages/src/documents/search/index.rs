@@ -7,9 +7,9 @@ use pulldown_cmark::{Event, Tag, TagEnd};
 use super::query::{fold, search_key};
 use crate::documents::{DOCUMENTS, SUMMARY, headings, parse, url_path};
 
-/// The sections of all documents, in the order of the table of contents. The first search builds them.
+/// The sections of all documents but those of the tests, in the order of the table of contents. The first search builds them.
 pub(super) static SECTIONS: LazyLock<Vec<DocumentSection>> = LazyLock::new(|| {
-    let documents = DOCUMENTS.iter().filter(|(file, _)| *file != SUMMARY);
+    let documents = DOCUMENTS.iter().filter(|(file, _)| *file != SUMMARY && !file.starts_with("tests/"));
     documents.flat_map(|&(file, markdown)| sections(url_path(file), markdown)).collect()
 });
 

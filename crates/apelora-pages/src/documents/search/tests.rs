@@ -137,3 +137,24 @@ fn every_findings_code_leads_to_its_row_on_the_first_page() {
         assert!(anchors.any(|id| status.contains(&format!("<tr id=\"{id}\"><td><code>{code}<"))), "{code}");
     }
 }
+
+#[test]
+fn usual_ha_terms_lead_to_their_pages() {
+    for (text, pages) in [
+        ("quorum", &["runbooks/night"][..]),
+        ("high availability", &["README", "requirements", "concepts"]),
+        ("maintenance mode", &["runbooks/planned-work", "holds"]),
+        ("drain", &["runbooks/planned-work"]),
+        ("self-fencing", &["network-lease"]),
+        ("failback", &["runbooks/night"]),
+        ("notifications", &["messages"]),
+        ("email", &["messages"]),
+        ("PagerDuty", &["messages"]),
+        ("uninstall", &["install"]),
+    ] {
+        let hits = rank(&SECTIONS, &SearchQuery::parse(text));
+        let first: Vec<_> = hits.iter().take(3).map(|hit| hit.section.path).collect();
+        assert!(first.iter().any(|path| pages.contains(path)), "{text}: {first:?}");
+        assert!(hits.iter().all(|hit| !hit.section.path.starts_with("tests/")), "{text}");
+    }
+}
