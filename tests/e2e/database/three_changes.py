@@ -46,7 +46,7 @@ def report(lab):
     secret = re.search(r"^APELORA_BMC_SECRET_\w+=(.+)", (lab.files(1) / "etc/apelora/worker.env").read_text(), re.M)[1]
     lab.on(1, "apelora", "report", "/tmp/report.txt")
     text = (lab.files(1) / "tmp/report.txt").read_text()
-    for wanted in ("===== apelora fence explain h3 =====", "healthy: all 3 hosts"):
+    for wanted in ("===== apelora fence explain --all h3 =====", "healthy: all 3 hosts"):
         assert wanted in text, text
     assert secret not in text
 

@@ -44,7 +44,7 @@ def planned_work(site: Site) -> None:
     finally:
         configure(site, original)
     expect(work(site, "stop m1"), 0, "Released the power lock of m1")
-    expect(work(site, "stop m3"), 0, "Its instances are back.")
+    expect(work(site, "stop m3"), 0, "It is restored.", "Moved back: work-web from m2.")
     web.counts(starts=3)
     stay.counts(starts=2)
     equal((hosts(web), hosts(stay)), (["m3", "m2", "m3"], ["m3", "m3"]), "where they ran")
@@ -56,7 +56,7 @@ def planned_work(site: Site) -> None:
     assert "\nDELETED: work-build." in done.stdout, done.stdout
     equal((build.where(), build.listed()), ([], None), str(build))
     expect(done, 0, "Running on other servers: work-web on ", "STOPPED on m3: work-stay.")
-    expect(work(site, "stop m3"), 0, "Its instances are back.")
+    expect(work(site, "stop m3"), 0, "It is restored.", "Moved back: work-web from ")
     equal((web.where(), stay.where()), (["m3"], ["m3"]), "where they run after the work")
     site.power_offs()
 

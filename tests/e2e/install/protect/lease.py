@@ -101,6 +101,7 @@ def kill(site: Site, failed: Server) -> None:
         summaries = wait(lambda: [one.json for one in told[earlier:] if title in one.json["title"]], title)
         assert f"{site.writers[failed.name].name} runs again" in summaries[0]["message"], summaries
         assert "its BMC" not in summaries[0]["message"], summaries
+        assert "(BMC power-off)" not in summaries[0]["message"], summaries
 
 
 def the_container_of_a_killed_server_runs_elsewhere(lab: Lab) -> None:
