@@ -1,16 +1,22 @@
 //! Asks the user for input on the terminal.
 
 use std::fs::File;
-use std::io::{self, IsTerminal as _, Write};
+use std::io::{self, BufRead as _, IsTerminal as _, Write};
 use std::path::Path;
 
-use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcgetsid, tcsetattr};
+use rustix::process::{Signal, kill_process_group};
+use rustix::termios::{
+    LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcgetpgrp, tcgetsid, tcsetattr,
+};
 
 use crate::command_error::CommandError;
 use crate::output::print_message;
 
 /// Maximum size of an answer or a secret in bytes.
 pub(crate) const ANSWER_MAX: u64 = 64 << 10;
+
+/// The value of a terminal's special character that no key produces (`_POSIX_VDISABLE`).
+const DISABLED_KEY: u8 = 0;
 
 /// Whether an operator reads the messages and can answer. A question that 0.2.0 did not ask needs this.
 ///
@@ -77,12 +83,20 @@ pub(crate) fn is_yes(question: &str) -> Result<bool, CommandError> {
 
 /// Asks a question and returns the answer, or `None` at the end of the input.
 pub(crate) fn ask_line(question: &str) -> Result<Option<String>, CommandError> {
+    show_question(question)?;
+    read_answer()
+}
+
+fn show_question(question: &str) -> io::Result<()> {
     let mut out: Box<dyn Write> = match bypassed_terminal() {
         Some(terminal) => Box::new(terminal),
         None => Box::new(io::stderr()),
     };
     write!(out, "{question} ")?;
-    out.flush()?;
+    out.flush()
+}
+
+fn read_answer() -> Result<Option<String>, CommandError> {
     let line = read_line()?;
     Ok((!line.is_empty()).then(|| line.trim_end_matches(['\r', '\n']).to_owned()))
 }
@@ -93,9 +107,24 @@ pub(crate) fn ask_hidden(question: &str) -> Result<Option<String>, CommandError>
     let normal = tcgetattr(&stdin).map_err(io::Error::from)?;
     let mut silent = normal.clone();
     silent.local_modes = (normal.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
+    // Ctrl-C ends the line instead of the process, so that the echo is restored before the signal is sent.
+    let interrupt = normal.special_codes[SpecialCodeIndex::VINTR];
+    silent.special_codes[SpecialCodeIndex::VINTR] = DISABLED_KEY;
+    silent.special_codes[SpecialCodeIndex::VEOL] = interrupt;
     tcsetattr(&stdin, OptionalActions::Now, &silent).map_err(io::Error::from)?;
-    let answer = ask_line(question);
+    let last_key = show_question(question).and_then(|()| Ok(stdin.lock().fill_buf()?.last().copied()));
+    let is_interrupted = matches!(last_key, Ok(Some(key)) if key == interrupt);
+    let answer = match last_key {
+        _ if is_interrupted => Err(CommandError::escaped("interrupted")),
+        Ok(Some(_)) => read_answer(),
+        Ok(None) => Ok(None),
+        Err(error) => Err(error.into()),
+    };
     tcsetattr(&stdin, OptionalActions::Now, &normal).map_err(io::Error::from)?;
+    if is_interrupted {
+        // Only a controlling terminal has a foreground process group.
+        let _ = tcgetpgrp(&stdin).and_then(|group| kill_process_group(group, Signal::INT));
+    }
     answer
 }
 

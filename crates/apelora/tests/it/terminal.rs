@@ -2,12 +2,14 @@
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use rustix::fs::{Mode, OFlags, open};
+use rustix::process::Signal;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
-use rustix::termios::{Winsize, tcsetwinsize};
+use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 
 use crate::command::apelora;
 use crate::nodes::TestServer;
@@ -198,4 +200,17 @@ fn secret_from_standard_input_is_not_echoed() {
     shown += &read_until(&mut person, "");
     let output = child.wait_with_output().unwrap();
     assert!(!shown.contains("horse"), "{shown} {output:?}");
+}
+
+#[test]
+fn ctrl_c_at_a_password_prompt_restores_the_echo() {
+    let root = crate::command::folder();
+    let (mut person, input) = terminal(80);
+    let command = on_host(root.path(), &["config", "set", "database_url", "-"]);
+    let child = start_logged(&command, input.try_clone().unwrap());
+    read_until(&mut person, "(not shown):");
+    person.write_all(b"hor\x03").unwrap();
+    let output = child.wait_with_output().unwrap();
+    assert_eq!(output.status.signal(), Some(Signal::INT.as_raw()), "{output:?}");
+    assert!(tcgetattr(&input).unwrap().local_modes.contains(LocalModes::ECHO));
 }
