@@ -40,6 +40,8 @@ const ACTION_INFO: &[&str] = &["Parameters"];
 
 /// The properties that identify one server. Their values also occur in paths.
 const PRIVATE: [&str; 6] = ["UUID", "SerialNumber", "AssetTag", "HostName", "PartNumber", "SKU"];
+/// An `Id` with fewer digits is taken for a position, as in `System.Embedded.1` or `Node12`.
+const MIN_SERIAL_DIGITS: usize = 3;
 /// A nested property is dropped if its name contains one of these.
 const DROPPED: [&str; 5] = ["oem", "token", "session", "password", "secret"];
 /// How many items of a list or an object, and how many levels, are kept.
@@ -85,6 +87,7 @@ pub(crate) async fn record(
     for body in [&root].into_iter().chain(&systems).chain(&chassis).chain(&managers) {
         collect_private(body, &mut private);
     }
+    private.extend(systems.iter().filter_map(serial_in_id));
     let parts = [
         ("service_root", keep(&root, ROOT)),
         ("system", systems.iter().map(kept_system).collect()),
@@ -171,6 +174,12 @@ fn collect_private(value: &Value, found: &mut BTreeSet<String>) {
     }
 }
 
+/// Returns the system's `Id` if it may be a serial number, which a BMC need not report anywhere else.
+fn serial_in_id(system: &Value) -> Option<String> {
+    let id = system["Id"].as_str()?;
+    (id.chars().filter(char::is_ascii_digit).count() >= MIN_SERIAL_DIGITS).then(|| id.to_owned())
+}
+
 /// Limits the size of `value`, drops what may be secret, and passes all names and texts through `quote`.
 fn bounded(value: &Value, depth: usize, quote: &impl Fn(&str) -> String) -> Value {
     match value {
@@ -196,6 +205,13 @@ fn bounded(value: &Value, depth: usize, quote: &impl Fn(&str) -> String) -> Valu
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn serial_number_used_as_id_is_private() {
+        for (id, is_private) in [("CZ4711X", true), ("System.Embedded.1", false), ("Node12", false)] {
+            assert_eq!(serial_in_id(&json!({"Id": id})).is_some(), is_private, "{id}");
+        }
+    }
 
     #[test]
     fn nested_secrets_are_dropped_and_sizes_are_bounded() {
