@@ -8,6 +8,7 @@ use apelora_fencing::MemberName;
 use apelora_fencing::bmc_map::Provider;
 use apelora_worker::bmc_check::{BmcRecording, check_all, record, targets};
 use apelora_worker::bmc_map::MapFile;
+use rustix::fs::{Access, access};
 use tokio::runtime::Runtime;
 
 use super::bmc_check::{BMC_TIMEOUT, load_map, load_mapped};
@@ -24,11 +25,8 @@ pub(super) fn run(args: BmcRecordArgs, environment: &EnvVars) -> Result<(), Comm
     let path =
         args.output.unwrap_or_else(|| format!("apelora-bmc-{}.json", compact_time(system::now())).into());
     let file = Some(path).filter(|path| path != Path::new("-"));
-    if let Some(path) = file.as_ref().filter(|path| path.exists()) {
-        return Err(CommandError::escaped(format_args!(
-            "{} exists already; name another file",
-            path.display()
-        )));
+    if let Some(path) = &file {
+        check_creatable(path)?;
     }
     let runtime = system::single_thread_runtime()?;
     let recording = match args.member {
@@ -82,14 +80,28 @@ fn record_member(
     })
 }
 
+/// Refuses an unusable output file before the user is prompted and the BMC is contacted.
+fn check_creatable(path: &Path) -> Result<(), CommandError> {
+    if path.exists() {
+        return Err(CommandError::escaped(format_args!(
+            "{} exists already; name another file",
+            path.display()
+        )));
+    }
+    let directory = path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
+    access(directory, Access::WRITE_OK).map_err(|error| write_error(path, &error.into()))
+}
+
+fn write_error(path: &Path, error: &io::Error) -> CommandError {
+    CommandError::escaped(format_args!(
+        "{} cannot be written: {error}; name another file as --output",
+        path.display()
+    ))
+}
+
 /// Creates the file, and prints its name.
 fn write(path: &Path, text: &str) -> Result<(), CommandError> {
-    let failed = |error: io::Error| {
-        CommandError::escaped(format_args!(
-            "{} cannot be written: {error}; name another file as --output",
-            path.display()
-        ))
-    };
+    let failed = |error: io::Error| write_error(path, &error);
     if let Err(error) = File::create_new(path).map_err(failed)?.write_all(text.as_bytes()) {
         let _ = fs::remove_file(path);
         return Err(failed(error));

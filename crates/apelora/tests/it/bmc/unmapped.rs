@@ -86,6 +86,8 @@ fn a_check_and_the_command_that_it_prints_give_a_file_to_send() {
     assert_eq!(file["system"][0]["@odata.id"], file["systems"]["Members"][0]["@odata.id"]);
     assert_eq!(file["system"][0]["UUID"], file["expected"][0]["uuid"]);
     assert_shows(&lone.run("record", PASSWORD, &["--output", recorded.out.trim()]), 1, &["exists already"]);
+    // Without a password, only a check that precedes the prompts can name the file.
+    assert_shows(&lone.run("record", "", &["--output", "missing/bmc.json"]), 1, &["cannot be written"]);
 }
 
 #[test]
