@@ -78,7 +78,7 @@ fn summary(clock: PageTime, IncidentDetail { incident, steps, .. }: &IncidentDet
                 div { dt { "State" } dd { (badge(tone, label)) } }
                 div { dt { "Began" } dd { (clock.date_and_time(&incident.began_at)) } }
                 @if let Some(at) = &incident.returned_at { div { dt { "Until" } dd { (clock.date_and_time(at)) } } }
-                div { dt { "Told" } dd { @if told.is_empty() { span.quiet { "none recorded" } } @else { (names(&told)) } } }
+                div { dt { "Notified" } dd { @if told.is_empty() { span.quiet { "none recorded" } } @else { (names(&told)) } } }
                 div { dt { "Acted" } dd { @if acted.is_empty() { span.quiet { "no user in Apelora" } } @else { (names(&acted)) } } }
             }
         }

@@ -67,7 +67,7 @@ def small_cluster():
         site.ask("heal s003")
         expect(page.locator("#steps")).to_contain_text("slack is told: All clear.")
         equal(webhook.accepted[-1].json["text"].endswith(link), True, "the link of the all-clear")
-        expect(page.locator("#summary")).to_contain_text(re.compile("Ended.*Toldslack Actedanonymous"))
+        expect(page.locator("#summary")).to_contain_text(re.compile("Ended.*Notifiedslack Actedanonymous"))
         equal(json.loads(site.ask("truth"))["twice"], 0, "double runs")
 
 

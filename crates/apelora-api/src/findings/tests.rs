@@ -11,7 +11,7 @@ mod generated_docs;
 #[test]
 fn the_manual_has_the_table() {
     let mut table =
-        "| `code` | level | may pass | meaning | if you are needed |\n|---|---|---|---|---|\n".to_owned();
+        "| `code` | level | may pass | meaning | action, if required |\n|---|---|---|---|---|\n".to_owned();
     for code in FindingCode::ALL {
         let FindingKind { code, levels, passing, runbook, cause, remedy } = code.kind();
         let name = |level: &Level| match level {

@@ -29,7 +29,7 @@ fn the_table_of_proofs_is_that_of_the_rules() {
         if holds { "yes" } else { "no" }
     }
     let rows: [(&str, Cell); 10] = [
-        ("given by", |rules| if rules.is_persons_word { "a person" } else { "the leader" }),
+        ("given by", |rules| if rules.is_persons_word { "an administrator" } else { "the leader" }),
         ("ends when the BMC reads On", |rules| match rules {
             ProofRules { outlasts_power_on: true, .. } => "never",
             ProofRules { includes_off_reading: true, .. } => "always",
@@ -39,7 +39,7 @@ fn the_table_of_proofs_is_that_of_the_rules() {
             NetworkLeaseRule::Ignores => "is not barred",
             NetworkLeaseRule::Bars => "is barred; restarts do not wait",
             NetworkLeaseRule::BarsAndWaits => "is barred; restarts wait for the end of its lease",
-            NetworkLeaseRule::IsBar => "is barred; a majority confirms that for each start",
+            NetworkLeaseRule::IsBar => "is barred; a lease quorum confirms that for each start",
         }),
         ("restarts instances that a closed valve may not stop", |rules| yes(rules.stops_everything)),
         ("shows that the server had no power", |rules| yes(rules.shows_no_power)),

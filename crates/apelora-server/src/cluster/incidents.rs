@@ -97,7 +97,9 @@ pub(super) async fn show(
     let records = records(&call.app, &member, &window).await?;
     let mut detail = apelora_incidents::detail(&failure, &rows, records, now);
     if !is_watched && !failure.has_ended() {
-        detail.notes.push("The cluster is not watched now, so this is only the last known state.".to_owned());
+        detail
+            .notes
+            .push("The cluster is not monitored now, so this is only the last known state.".to_owned());
     }
     Ok(Json(detail))
 }

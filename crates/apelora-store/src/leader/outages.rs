@@ -195,7 +195,7 @@ fn describe(event: &OutageEvent, now: UnixTime) -> (&'static str, Option<&Member
     let (action, member, summary, evidence) = match event {
         OutageEvent::Resumed(gap) => {
             let time = format_downtime(gap.until - gap.from);
-            (WATCH_RESUMED, None, format!("The cluster is watched again, after {time}."), json!(gap))
+            (WATCH_RESUMED, None, format!("The cluster is monitored again, after {time}."), json!(gap))
         }
         OutageEvent::Cluster(outage) => {
             let action = if outage.until.is_some() { CLUSTER_OUTAGE_ENDED } else { CLUSTER_OUTAGE_BEGAN };

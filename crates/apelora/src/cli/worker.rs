@@ -154,7 +154,7 @@ pub(crate) enum MapProvider {
 /// Show storage leases.
 #[derive(Debug, Subcommand)]
 pub(crate) enum LeaseCommand {
-    /// Show the storage leases of all members, and whether they could prove a member off. Changes nothing.
+    /// Show the storage leases of all members, and whether they could fence a member. Changes nothing.
     ///
     /// Run it on the worker's host. The exit code is 1 if a lockspace cannot be read.
     Check(CommonArgs<StorageLeaseCheckOptions>),

@@ -40,7 +40,7 @@ pub(super) fn run(command: IncidentCommand, environment: EnvVars) -> Result<(), 
                 all.not_watched_secs.map(format_downtime),
             ) {
                 (Some(since), _) => format!(
-                    "{text}\n\nThe cluster has not been watched since {since} UTC, so an incident may be missing."
+                    "{text}\n\nThe cluster has not been monitored since {since} UTC, so an incident may be missing."
                 ),
                 (None, Some(time)) => format!(
                     "{text}\n\nApelora was not monitoring for {time} of the last 30 days, so an incident may be missing."
