@@ -7,7 +7,8 @@ from harness import ROOT
 
 from install.protect.screens import BLOCK
 
-TEXT = (ROOT / "docs/protect.md").read_text()
+# A reader does not see the anchor that a renamed heading keeps.
+TEXT = re.sub(r'<a id="[^"]*"></a>', "", (ROOT / "docs/protect.md").read_text())
 # The page's words for the servers, and their positions. "Any" is one that has only joined: it has the most to prove.
 PLACES = {
     "each of the three servers": (0, 1, 2),
