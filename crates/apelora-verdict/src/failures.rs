@@ -170,8 +170,8 @@ fn about_proven_off(
         Some("It is on the network again.")
     } else if needs_person && !is_recovering && server.is_cut_off() {
         Some(
-            "It was not powered off. If it has power, it reboots itself within three minutes of reaching the others, \
-             unless a lock or a dry run postpones that; otherwise repair it and power it on.",
+            "It was not powered off. If it has power, repair its network. It then reboots itself within three minutes, \
+             unless a lock or a dry run postpones that. If it has no power, repair it and power it on.",
         )
     } else {
         (needs_person && !is_recovering).then_some(Code::ProvenOff.kind().remedy)
@@ -181,15 +181,25 @@ fn about_proven_off(
         && condition.reason.is_none()
         && server.double_run.is_none()
         && server.instances().iter().all(|own| !own.needs_person || own.plan == PlanKind::Stay);
-    let short = advice.filter(|_| is_settled).map(|advice| Advice {
-        text: format!("{}: {advice}", server.name),
-        command: Some(format!("apelora member show {}", shell_quote(server.name))),
-        runbook: None,
-    });
+    let short = advice.filter(|_| is_settled).map(|advice| fenced_advice(server, advice));
     let draft = in_state(condition.state, explanation.to_owned())
         .followed_by(advice.map(str::to_owned))
         .with_advice(short);
     draft.at(level).needing_person_if(needs_person)
+}
+
+/// Adds the first command to `advice`. A repair begins with a power lock, or the server may be powered off again.
+fn fenced_advice(server: &Server<'_>, advice: &str) -> Advice {
+    let (name, quoted) = (server.name, shell_quote(server.name));
+    let (text, command) = if advice == Code::ProvenOff.kind().remedy && !server.is_locked {
+        (
+            format!("{name}: {advice} Set a power lock before you begin:"),
+            format!("apelora member work start {quoted} --reason repair"),
+        )
+    } else {
+        (format!("{name}: {advice}"), format!("apelora member show {quoted}"))
+    };
+    Advice { text, command: Some(command), runbook: None }
 }
 
 /// Says what the lock of a silent server prevents, and what it does not.

@@ -589,6 +589,16 @@ fn an_old_reading_of_the_targets_shows_no_lack_of_room() {
 }
 
 #[test]
+fn repair_of_a_fenced_server_begins_with_a_power_lock() {
+    let mut cluster = Cluster::new();
+    cluster.fail("s3", MemberState::ProvenOff, true);
+    let command = |cluster: &Cluster| cluster.verdict().findings[0].instructions().command.unwrap();
+    assert_eq!(command(&cluster), "apelora member work start s3 --reason repair");
+    cluster.member("s3").is_locked = true;
+    assert_eq!(command(&cluster), "apelora member show s3");
+}
+
+#[test]
 fn a_locked_server_that_reboots_is_planned_work_until_it_takes_too_long() {
     let mut cluster = Cluster::new();
     let s2 = cluster.fail("s2", MemberState::Locked, false);
