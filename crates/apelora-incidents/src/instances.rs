@@ -120,7 +120,9 @@ fn with_downtime(
             moved_to = Some(member.as_str());
             format!("It was restarted on {member}.")
         }
-        Some(InstanceEnd::Stopped) => "It was left stopped, which ends the count.".to_owned(),
+        Some(InstanceEnd::Stopped) => {
+            "It was left stopped. Later time does not count as downtime.".to_owned()
+        }
         Some(InstanceEnd::Deleted) => "It was deleted.".to_owned(),
     };
     IncidentInstance {

@@ -179,7 +179,7 @@ impl VerdictMemory {
             if occasion == Occasion::Settled { self.note_settled(now) } else { self.note_news(now) };
         if relapses > 0 {
             content.lines.push(format!(
-                "This problem has recurred within an hour. An improvement must now last {} before it is notified.",
+                "The status has worsened again within an hour. An improvement must now last {} before it is notified.",
                 format_duration(settling_time(relapses))
             ));
         }

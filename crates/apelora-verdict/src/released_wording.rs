@@ -29,6 +29,7 @@ const PHRASES: &[(&str, &str)] = &[
         "half or more of the servers would be offline after its failure, so fencing would be refused",
         "its failure would leave no majority",
     ),
+    ("Apelora's database would be unavailable without it", "it runs Apelora's database"),
     ("The cluster is unreachable", "The cluster does not answer"),
     ("may be isolated.", "may be cut off."),
     ("No worker is monitoring the servers", "Nobody watches the servers"),

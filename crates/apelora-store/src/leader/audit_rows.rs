@@ -301,7 +301,7 @@ pub(super) fn fenced_summary(member: &MemberName, kind: ProofKind) -> String {
         )
     } else {
         format!(
-            "{member} is fenced (network lease), and may still have power: {}. The instances that this stops may be \
+            "{member} is fenced (network lease), and may still have power: {}. The instances that the lease isolates may be \
              restarted on other servers.",
             ProofText::of(kind).evidence
         )
@@ -318,12 +318,11 @@ pub(super) fn summary(event: &AuditRow) -> String {
         (AuditAction::ProofLapsed, _) => {
             format!("{member} must be fenced again: no heartbeat shows whether it ran since its proof.")
         }
-        (AuditAction::ProofWithdrawn, Some(ReasonCode::AnotherFellSilent)) => format!(
-            "The proof that {member} is off does not count any more. {}",
-            ReasonCode::AnotherFellSilent.sentence()
-        ),
+        (AuditAction::ProofWithdrawn, Some(ReasonCode::AnotherFellSilent)) => {
+            format!("{member} is no longer fenced. {}", ReasonCode::AnotherFellSilent.sentence())
+        }
         (AuditAction::ProofWithdrawn, Some(ReasonCode::NewBoot)) => {
-            format!("{member} has booted since its proof, which does not count any more.")
+            format!("{member} has rebooted, and is no longer fenced.")
         }
         (AuditAction::ProofWithdrawn, Some(ReasonCode::OutlivedLease)) => {
             format!(
@@ -335,7 +334,7 @@ pub(super) fn summary(event: &AuditRow) -> String {
             "{member} is fenced, so its boot may be barred: if it still runs, it will send nothing, and reboot."
         ),
         (AuditAction::ProofWithdrawn, _) => {
-            format!("{member} reads On although it was fenced: it was powered on again.")
+            format!("{member} reads On: it was powered on again, and is no longer fenced.")
         }
         (AuditAction::BmcChecked, Some(reason)) => {
             format!("The BMC of {member} was checked. {}", reason.sentence())

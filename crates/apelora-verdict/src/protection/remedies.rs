@@ -138,7 +138,7 @@ impl Cause {
             Self::DryRun => "a worker runs with --dry-run",
             Self::NotEnabled => "Apelora is in a dry run",
             Self::OnlyWorker => "no other worker could lead",
-            Self::Database => "it runs Apelora's database",
+            Self::Database => "Apelora's database would be unavailable without it",
             Self::SuccessorLacksBmc(worker) => {
                 return format!("worker {worker} could lead, and cannot use its BMC");
             }
@@ -252,7 +252,7 @@ impl Cause {
 
     /// `member` is one of the members that have this cause. Returns `None` if another finding has the remedy.
     fn remedy(&self, member: &str, context: &RemedyContext<'_>) -> Option<Remedy> {
-        let passes = || Remedy::None("That passes by itself.".to_owned());
+        let passes = || Remedy::None("This is temporary.".to_owned());
         let person = |text: &str, command: Option<String>| Remedy::Person(text.to_owned(), command);
         let show = || Some(format!("apelora member show {}", shell_quote(member)));
         let (usual, or_stay) = (self.kind()?.remedy, Code::NoRestartTarget.kind().remedy);
@@ -378,7 +378,7 @@ fn unarmed_remedy(why: Unarmed, remedy: Option<&str>, has_bmc: bool, context: &R
     let text = if has_bmc { advice } else { format!("{advice} {OR_BMC}") };
     match why {
         Unarmed::Arming | Unarmed::NotAsked | Unarmed::Barred | Unarmed::DryRun | Unarmed::PowerLocked => {
-            Remedy::None("That passes by itself.".to_owned())
+            Remedy::None("This is temporary.".to_owned())
         }
         Unarmed::AgentJustSilent => Remedy::None("Action is required if that lasts.".to_owned()),
         Unarmed::TooFewPeers if context.is_unsettled() => Remedy::None(WHEN_BACK.to_owned()),
@@ -401,9 +401,10 @@ fn refusal_remedy(reason: ReasonCode, member: &str, context: &RemedyContext<'_>)
     let or_lease = if context.leading.product.is_incus() { OR_LEASE } else { "" };
     let own_remedy = FindingKind::refusal(reason).remedy_for(member);
     Some(match reason {
-        R::NotMinority | R::ViewDisagrees | R::FailureDomain if !away.is_empty() => {
-            Remedy::None(format!("Until {away} {} back, another failure requires manual action.", away.is()))
-        }
+        R::NotMinority | R::ViewDisagrees | R::FailureDomain if !away.is_empty() => Remedy::None(format!(
+            "While {away} {} out of service, another failure requires manual action.",
+            away.is()
+        )),
         R::ViewDisagrees if context.has_return => Remedy::None(JUST_BACK.to_owned()),
         R::ViewDisagrees => {
             let advice = match context.leading.responders {

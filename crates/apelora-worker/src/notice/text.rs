@@ -111,8 +111,8 @@ impl fmt::Display for Notice {
             },
             Self::Fenced { member, kind: Some(kind) } if !kind.rules().stops_everything => write!(
                 f,
-                "{member} is fenced by {}, and may still have power: the instances that this stops may start on other \
-                 servers.",
+                "{member} is fenced by {}, and may still have power: the instances that the lease isolates may start on \
+                 other servers.",
                 ProofText::of(*kind).source
             ),
             Self::Fenced { member, kind } => {

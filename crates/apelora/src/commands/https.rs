@@ -40,7 +40,8 @@ pub(super) fn run(command: HttpsCommand, environment: &EnvVars) -> Result<(), Co
         }));
         lines.extend(https.authority.and(first_certificate(&https.certificate)).map(|authority| {
             format!(
-                "Install {} of one of these hosts as an authority on each laptop and phone. Its SHA-256 fingerprint is {}.",
+                "Install {} of one of these hosts as a certificate authority (CA) on each laptop and phone. Its SHA-256 \
+                 fingerprint is {}.",
                 files.installation.file(AUTHORITY_FILE).display(),
                 authority.fingerprint()
             )

@@ -8,7 +8,7 @@ use apelora_client::api::{
 };
 use apelora_client::{Client, ClientError};
 use apelora_fencing::{ReasonCode, Way};
-use apelora_status::text::ReasonText as _;
+use apelora_status::text::{ProofText, ReasonText as _};
 use apelora_status::time::format_duration;
 use serde_json::Value;
 
@@ -100,7 +100,10 @@ fn judged_status(decision: &MemberVerdict) -> &str {
 
 fn fenced_text(member: &Member) -> String {
     match &member.proof {
-        Some(proof) if member.fenced => format!("{}, {}", proof.kind, ago(proof.age_secs)),
+        Some(proof) if member.fenced => match proof.kind.known() {
+            Some(kind) => format!("{}, {}", ProofText::of(kind).method, ago(proof.age_secs)),
+            None => format!("{}, {}", proof.kind, ago(proof.age_secs)),
+        },
         _ => "no".to_owned(),
     }
 }
@@ -403,7 +406,7 @@ fn guards_text(guards: &[GuardOutcome], lists_all: bool) -> (Option<String>, Opt
     let holding = if lists_all || holding.len() <= 1 {
         section("Guards that hold", &holding)
     } else {
-        Some(format!("{} guards hold. Add --all to list them.", holding.len()))
+        Some(format!("{} guards pass. Add --all to list them.", holding.len()))
     };
     (section(REFUSING, &refusing), holding)
 }
@@ -460,7 +463,7 @@ mod tests {
         let guards = [holding.clone(), refusal(ReasonCode::NotMapped), holding];
         let (refusing, folded) = guards_text(&guards, false);
         assert!(refusing.is_some_and(|text| text.contains("not_mapped") && !text.contains("It holds.")));
-        assert_eq!(folded.unwrap(), "2 guards hold. Add --all to list them.");
+        assert_eq!(folded.unwrap(), "2 guards pass. Add --all to list them.");
         assert_eq!(guards_text(&guards, true).1.unwrap().matches("It holds.").count(), 2);
     }
 

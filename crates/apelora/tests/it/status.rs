@@ -111,7 +111,7 @@ fn a_server_is_not_protected_by_a_worker_or_a_database_that_fails_with_it() {
     );
     // This worker says that the SQLite file is on s2, and the first one that it is on s1.
     let second = cluster.worker(&["--host", "s2"]);
-    await_status(&cluster, 1, &["it runs Apelora's database"]);
+    await_status(&cluster, 1, &["Apelora's database would be unavailable without it"]);
     cluster.stop(second);
     cluster.stop(first);
 }

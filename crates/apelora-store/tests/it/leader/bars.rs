@@ -86,7 +86,7 @@ on_every_engine!(
         let actions: Vec<_> = rows.iter().map(|row| row.action.as_str()).collect();
         assert_eq!(actions, ["proof_withdrawn", "fenced", "bar"].map(|it| format!("cluster.member.{it}")));
         for (row, words) in rows.iter().zip([
-            "a has booted",
+            "a has rebooted",
             "a is fenced (network lease), and may still have power",
             "The bar of a succeeded",
         ]) {

@@ -47,7 +47,9 @@ pub(super) fn run(args: DbBackupArgs, environment: EnvVars) -> Result<(), Comman
         print_message(&format!("warning: the status will not know of this backup: {error}"));
     }
     let (name, bytes) = (backup.to_string_lossy(), backup.metadata().map_err(at(&backup))?.len());
-    let text = format!("Wrote and checked {} ({:.1} MB).", printable(&name), bytes as f64 / 1e6);
+    // Rounded up, so that a small backup does not look empty.
+    let megabytes = bytes.div_ceil(100_000) as f64 / 10.0;
+    let text = format!("Wrote and checked {} ({megabytes:.1} MB).", printable(&name));
     print(job.format, &text, &json!({"file": name, "bytes": bytes}))
 }
 

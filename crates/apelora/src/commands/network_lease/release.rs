@@ -107,9 +107,9 @@ fn warning(failed: &[&Member]) -> Option<String> {
             format!(" WARNING: this could not stop the reboot of {name}: {}.", lease.clause)
         } else {
             format!(
-                " WARNING: this could not stop a reboot of {name}, because its agent is out of reach. If that knows of \
-                 its bar already, it reboots by itself within three minutes, without a shutdown. Otherwise it is told \
-                 to wait as soon as it answers."
+                " WARNING: this could not stop a reboot of {name}, because its agent is unreachable. If {name} has \
+                 already learned that it is barred, it reboots within three minutes, without a shutdown. Otherwise \
+                 its reboot is postponed."
             )
         })
     };
