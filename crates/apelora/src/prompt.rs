@@ -1,7 +1,7 @@
 //! Asks the user for input on the terminal.
 
 use std::fs::File;
-use std::io::{self, BufRead as _, IsTerminal as _, Write};
+use std::io::{self, BufRead, IsTerminal as _, Read as _, Write};
 use std::path::Path;
 
 use rustix::process::{Signal, kill_process_group};
@@ -84,7 +84,7 @@ pub(crate) fn is_yes(question: &str) -> Result<bool, CommandError> {
 /// Asks a question and returns the answer, or `None` at the end of the input.
 pub(crate) fn ask_line(question: &str) -> Result<Option<String>, CommandError> {
     show_question(question)?;
-    read_answer()
+    read_answer(io::stdin().lock())
 }
 
 fn show_question(question: &str) -> io::Result<()> {
@@ -96,8 +96,8 @@ fn show_question(question: &str) -> io::Result<()> {
     out.flush()
 }
 
-fn read_answer() -> Result<Option<String>, CommandError> {
-    let line = read_line()?;
+fn read_answer(source: impl BufRead) -> Result<Option<String>, CommandError> {
+    let line = read_line(source)?;
     Ok((!line.is_empty()).then(|| line.trim_end_matches(['\r', '\n']).to_owned()))
 }
 
@@ -112,24 +112,32 @@ pub(crate) fn ask_hidden(question: &str) -> Result<Option<String>, CommandError>
     silent.special_codes[SpecialCodeIndex::VINTR] = DISABLED_KEY;
     silent.special_codes[SpecialCodeIndex::VEOL] = interrupt;
     tcsetattr(&stdin, OptionalActions::Now, &silent).map_err(io::Error::from)?;
-    let last_key = show_question(question).and_then(|()| Ok(stdin.lock().fill_buf()?.last().copied()));
-    let is_interrupted = matches!(last_key, Ok(Some(key)) if key == interrupt);
-    let answer = match last_key {
-        _ if is_interrupted => Err(CommandError::escaped("interrupted")),
-        Ok(Some(_)) => read_answer(),
-        Ok(None) => Ok(None),
-        Err(error) => Err(error.into()),
-    };
+    let typed = show_question(question).and_then(|()| read_keys(interrupt));
     tcsetattr(&stdin, OptionalActions::Now, &normal).map_err(io::Error::from)?;
-    if is_interrupted {
+    let typed = typed?;
+    if typed.last() == Some(&interrupt) {
         // Only a controlling terminal has a foreground process group.
         let _ = tcgetpgrp(&stdin).and_then(|group| kill_process_group(group, Signal::INT));
+        return Err(CommandError::escaped("interrupted"));
     }
-    answer
+    read_answer(typed.as_slice())
 }
 
-fn read_line() -> Result<String, CommandError> {
-    apelora_text::read_line(io::stdin().lock(), ANSWER_MAX)
+/// Reads standard input up to and including a line break or `interrupt`, and at most one byte more than [`ANSWER_MAX`].
+fn read_keys(interrupt: u8) -> io::Result<Vec<u8>> {
+    let mut keys = Vec::new();
+    for key in io::stdin().lock().take(ANSWER_MAX + 1).bytes() {
+        let key = key?;
+        keys.push(key);
+        if key == b'\n' || key == interrupt {
+            break;
+        }
+    }
+    Ok(keys)
+}
+
+fn read_line(source: impl BufRead) -> Result<String, CommandError> {
+    apelora_text::read_line(source, ANSWER_MAX)
         .map_err(|error| CommandError::usage(format_args!("standard input: {error}")))
 }
 
@@ -138,7 +146,7 @@ pub(crate) fn secret(label: &str) -> Result<String, CommandError> {
     let line = if io::stdin().is_terminal() {
         ask_hidden(&format!("{label} (not shown):"))?.unwrap_or_default()
     } else {
-        read_line()?
+        read_line(io::stdin().lock())?
     };
     match line.trim_end_matches(['\r', '\n']) {
         "" => {

@@ -209,7 +209,8 @@ fn ctrl_c_at_a_password_prompt_restores_the_echo() {
     let command = on_host(root.path(), &["config", "set", "database_url", "-"]);
     let child = start_logged(&command, input.try_clone().unwrap());
     read_until(&mut person, "(not shown):");
-    person.write_all(b"hor\x03").unwrap();
+    // Ctrl-D passes the unfinished line on.
+    person.write_all(b"hor\x04se\x03").unwrap();
     let output = child.wait_with_output().unwrap();
     assert_eq!(output.status.signal(), Some(Signal::INT.as_raw()), "{output:?}");
     assert!(tcgetattr(&input).unwrap().local_modes.contains(LocalModes::ECHO));
