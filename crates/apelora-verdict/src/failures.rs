@@ -3,7 +3,7 @@
 use apelora_api::{
     Activity, Advice, Finding, FindingCode as Code, FindingKind, Level, NetworkLease, ServerState,
 };
-use apelora_fencing::ReasonCode;
+use apelora_fencing::{MemberName, ReasonCode};
 use apelora_status::Product;
 use apelora_status::condition::{CHECK_SERVER, MemberState, inspection_hint, persistent_reason_text};
 use apelora_status::document::{InstanceStatus, PlanKind};
@@ -161,7 +161,8 @@ fn about_proven_off(
     // Under any lock, the leader gives instances that cannot move the time of a reboot.
     let awaits_repair = server.is_locked_after_failure() && !is_recovering && condition.reason.is_none();
     let needs_person = condition.needs_person || awaits_repair || !(has_down || is_back);
-    let advice = if condition.reason.as_deref() == Some(ReasonCode::DryRun.as_str()) {
+    let is_dry_run = condition.reason.as_deref() == Some(ReasonCode::DryRun.as_str());
+    let advice = if is_dry_run {
         Some(match leading.worker.is_some_and(|worker| worker.is_dry_run(Some(true))) {
             true => "To restart them, end the dry run: start every worker without --dry-run.",
             false => "To restart them, end the dry run: `apelora enable`.",
@@ -181,19 +182,21 @@ fn about_proven_off(
         && condition.reason.is_none()
         && server.double_run.is_none()
         && server.instances().iter().all(|own| !own.needs_person || own.plan == PlanKind::Stay);
-    let short = advice.filter(|_| is_settled).map(|advice| fenced_advice(server, advice));
+    // Without a lock, a server that is slow to come online after its repair is powered off again.
+    let needs_lock = !(is_dry_run || is_back || server.is_locked) && server.node.is_some();
+    let short = advice.filter(|_| is_settled).map(|advice| fenced_advice(server.name, advice, needs_lock));
     let draft = in_state(condition.state, explanation.to_owned())
         .followed_by(advice.map(str::to_owned))
         .with_advice(short);
     draft.at(level).needing_person_if(needs_person)
 }
 
-/// Adds the first command to `advice`. A repair begins with a power lock, or the server may be powered off again.
-fn fenced_advice(server: &Server<'_>, advice: &str) -> Advice {
-    let (name, quoted) = (server.name, shell_quote(server.name));
-    let (text, command) = if advice == Code::ProvenOff.kind().remedy && !server.is_locked {
+/// Adds the first command to the advice for a fenced server.
+fn fenced_advice(name: &MemberName, advice: &str, needs_lock: bool) -> Advice {
+    let quoted = shell_quote(name);
+    let (text, command) = if needs_lock {
         (
-            format!("{name}: {advice} Set a power lock before you begin:"),
+            format!("{name}: {advice} Set a power lock before you work on the server:"),
             format!("apelora member work start {quoted} --reason repair"),
         )
     } else {

@@ -594,6 +594,9 @@ fn repair_of_a_fenced_server_begins_with_a_power_lock() {
     cluster.fail("s3", MemberState::ProvenOff, true);
     let command = |cluster: &Cluster| cluster.verdict().findings[0].instructions().command.unwrap();
     assert_eq!(command(&cluster), "apelora member work start s3 --reason repair");
+    cluster.member("s3").has_node = false;
+    assert_eq!(command(&cluster), "apelora member show s3", "a lock needs a node");
+    cluster.member("s3").has_node = true;
     cluster.member("s3").is_locked = true;
     assert_eq!(command(&cluster), "apelora member show s3");
 }
