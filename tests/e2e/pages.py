@@ -91,7 +91,7 @@ def failure():
         outcome = 's3 is fenced (BMC power-off). 2 instances are down. Action required.'
         expect(title).to_have_text(outcome)
         expect(page.locator('#affected dd')).to_have_text(['cache licence', 'batch', 'build shop/db2 shop/queue'])
-        expect(other_tab).to_have_title(re.compile(f'^{outcome}'))
+        expect(other_tab).to_have_title(re.compile(f'^{re.escape(outcome)}'))
         other_tab.close()
         steps = page.locator('#failure-s3 .steps')
         expect(steps).to_contain_text('Instances run on other servers (done)')
@@ -202,8 +202,9 @@ def changes():
         expect(page.locator('main')).to_contain_text('Hold released')
 
         page.goto('/ui/holds')
-        for box in page.get_by_role('checkbox', name='rack2-n2').all()[:2]:
-            box.check()
+        # Two of the three holds of rack2-n2.
+        for reference in ('CHG-2188', 'INC-512'):
+            page.get_by_role('checkbox', name=f'All of {reference}').check()
         page.get_by_role('button', name='Release the chosen').click()
         expect(page.locator('h1')).to_have_text('Release 2 holds? Their node stays out of service.')
         looks_good(page, SHOTS / 'release')

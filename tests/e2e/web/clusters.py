@@ -57,7 +57,7 @@ def small_cluster():
         looks_good(page, SHOTS / "settings-forms", full=False)
 
         site.ask("cut s003")
-        link = re.search(rf"{PUBLIC}(/ui/incidents/\S+-s003)", webhook.wait_for("silent").json["text"])[1]
+        link = re.search(rf"{PUBLIC}(/ui/incidents/\S+-s003)", webhook.wait_for("s003 is offline").json["text"])[1]
         page.get_by_text("Enable HA…").click()
         page.get_by_label("Why?").fill("s003 has failed")
         page.get_by_role("button", name="Enable HA").click()
@@ -65,7 +65,7 @@ def small_cluster():
         expect(page.locator("#steps")).to_contain_text("5 instances run again on other servers.")
         looks_good(page, SHOTS / "incident-open")
         site.ask("heal s003")
-        expect(page.locator("#steps")).to_contain_text("slack is told: All clear.")
+        expect(page.locator("#steps")).to_contain_text("slack is notified: All clear.")
         equal(webhook.accepted[-1].json["text"].endswith(link), True, "the link of the all-clear")
         expect(page.locator("#summary")).to_contain_text(re.compile("Ended.*Notifiedslack Actedanonymous"))
         equal(json.loads(site.ask("truth"))["twice"], 0, "double runs")
