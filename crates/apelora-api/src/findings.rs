@@ -163,7 +163,7 @@ findings! {
     IncusWaits, Down, OnRenewal, VALVE, "A server's Incus waits for the network lease.", RECONNECT;
     Barred, AtRisk | Down, Never, NETWORK_LEASE,
         "A server is barred; `down` while it is listed as Online, or instances wait for its lock. The sentence says when it reboots.",
-        "Release its power lock, enable HA if it is disabled, or run `reboot -f -n` there.";
+        "Release its power lock, end the dry run, or run `reboot -f -n` there.";
     OutlivedBar, AtRisk, Never, NETWORK_LEASE, "A barred server still sends.", "Move its instances away, and reboot it.";
     Arming, AtRisk, AtStart, None, "A server without a BMC is about to arm. After a failure, that takes a minute.", "";
     NotArmed, AtRisk, Within(60), NETWORK_LEASE, "A server without a BMC is not armed.",

@@ -62,8 +62,8 @@ pub(crate) fn about_members(facts: &Facts<'_>) -> Vec<Finding> {
         findings.push(draft.with_command(add(&all)));
     } else if !unlocked.is_empty() && (facts.shared.is_some() || running().any(has_worker)) {
         let sentence = format!(
-            "A clean reboot of {unlocked} would be taken for a failure, unless you lock the power first or have \
-             given the server access in shutdown.env. A server that has joined takes its own lock."
+            "A clean reboot of {unlocked} would be powered off, unless you lock the power first or have given the \
+             server access in shutdown.env. A server that has joined takes its own lock."
         );
         let command = if facts.shared.is_some() { add(&unlocked) } else { "apelora config share".to_owned() };
         let note = finding(Code::NoShutdownLock, sentence).at(Level::Protected);

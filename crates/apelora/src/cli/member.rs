@@ -235,7 +235,7 @@ pub(crate) struct BmcTrustArgs {
 pub(crate) struct FenceExplainArgs {
     /// Name of the member in the cluster
     pub(crate) member: String,
-    /// Also list the guards that hold
+    /// Also list the guards that pass
     #[arg(long)]
     pub(crate) all: bool,
     /// Print only the decision's input, for `apelora fence replay`

@@ -404,7 +404,7 @@ fn guards_text(guards: &[GuardOutcome], lists_all: bool) -> (Option<String>, Opt
     }
     let (holding, refusing): (Vec<_>, Vec<_>) = guards.iter().partition(|guard| guard.holds);
     let holding = if lists_all || holding.len() <= 1 {
-        section("Guards that hold", &holding)
+        section("Guards that pass", &holding)
     } else {
         Some(format!("{} guards pass. Add --all to list them.", holding.len()))
     };
