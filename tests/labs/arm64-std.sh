@@ -36,7 +36,7 @@ compile() {
     cargo build --quiet --release --target "$TARGET" --target-dir "$build/target" --features backtrace,panic-unwind \
     --manifest-path "$build/source/usr/src/rustc-$version/library/sysroot/Cargo.toml"
   mkdir -p "$build/sysroot/lib/rustlib/$TARGET/lib"
-  cp "$build/target/$TARGET"/release/deps/*.rlib "$build/sysroot/lib/rustlib/$TARGET/lib"
+  cp "$build/target/$TARGET"/release/build/*/*/out/*.{rlib,rmeta} "$build/sysroot/lib/rustlib/$TARGET/lib"
 }
 
 if [[ ! -d $sysroot ]]; then

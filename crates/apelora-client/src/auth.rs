@@ -165,7 +165,7 @@ pub(crate) fn basic_header(
     }
     let pair = Zeroizing::new(format!("{user}:{}", password.expose_secret()));
     let encoded = Zeroizing::new(STANDARD.encode(pair.as_bytes()));
-    Ok((AUTHORIZATION, secret_value(format!("Basic {}", &*encoded).into_bytes())?))
+    Ok((AUTHORIZATION, secret_value(format!("Basic {}", *encoded).into_bytes())?))
 }
 
 /// Creates a sensitive header value, which is hidden from debug output and zeroized on drop.

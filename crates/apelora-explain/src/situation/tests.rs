@@ -5,7 +5,6 @@ use apelora_fencing::decide::decide;
 use apelora_fencing::decision_input::{LeaderLeaseFacts, ViewFacts};
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::{Incarnation, Limits, MemberName, ProofKind};
-use apelora_status::text::ObstacleText as _;
 
 use super::*;
 

@@ -119,8 +119,10 @@ impl MemoryStore {
             return refused(ReasonCode::LeaderChanged);
         };
         let (mut outcome, mut reason) = (closing.outcome, closing.reason);
-        let kind = Some(record.way.proof())
-            .filter(|_| record.way.has_succeeded(reason, closing.proof.is_some()))
+        let kind = record
+            .way
+            .has_succeeded(reason, closing.proof.is_some())
+            .then(|| record.way.proof())
             .filter(|kind| self.store_proof(now, &record.member, record.incarnation, *kind));
         let proven = kind.is_some();
         if outcome == RecordOutcome::Success && !proven {

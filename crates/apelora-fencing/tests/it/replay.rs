@@ -74,7 +74,7 @@ fn errors_name_line_and_field() {
 #[test]
 fn an_endless_document_is_refused_with_and_without_line_breaks() {
     use std::io::{self, Read as _};
-    for filler in [b' ', b'\n', b'1'] {
+    for filler in *b" \n1" {
         let input = io::BufReader::new(b"\n[".chain(io::repeat(filler)));
         let error = replay(input, io::sink()).unwrap_err().to_string();
         assert!(

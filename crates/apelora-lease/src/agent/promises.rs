@@ -40,7 +40,7 @@ impl Agent {
                 return Grant::Nothing;
             }
             // The first boot that an agent sees may be of any age.
-            peer.boot_known_at = Some(now).filter(|_| before.boot > 0);
+            peer.boot_known_at = (before.boot > 0).then_some(now);
         }
         peer.promised_at = now;
         // A timed promise to a known boot needs no disk, so a full one closes no valve.

@@ -151,7 +151,7 @@ pub(crate) fn entry_to_response(
     let links = vec![Link { href: url(base, node_uuid, &redacted), rel: "self".to_owned() }];
     let RedactedEntry { entry, asserter_hidden, planned, overdue, own } = redacted;
     let is_1_1 = version >= TypedVersion::V1_1;
-    let asserter = |text| Some(text).filter(|_| !asserter_hidden);
+    let asserter = |text| (!asserter_hidden).then_some(text);
     MaintenanceEntry {
         uuid: entry.uuid.to_string(),
         entry_type: entry.entry_type,

@@ -234,7 +234,7 @@ async fn large_number_of_open_pages() {
     let (open, more) = (cpu_load(PERIOD).await, resource_usage().1.saturating_sub(memory));
     println!("no open page: {alone:.1} % of one core; 200 open pages: {open:.1} %, {more} kB more memory");
     let changes = async {
-        for i in 0.. {
+        for i in 0..=u32::MAX {
             lab.node(&format!("new-{i}")).await;
             sleep(Duration::from_secs(1)).await;
         }

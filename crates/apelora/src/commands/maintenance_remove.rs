@@ -76,7 +76,7 @@ pub(super) fn release_holds(args: MaintenanceRemoveArgs, environment: EnvVars) -
     let names_entry = matches!(args.nodes.as_slice(), [_, entry] if Uuid::parse_str(entry).is_ok());
     let own_type = args.entry_type.clone().unwrap_or_else(|| OPERATOR_HOLD.to_owned());
     require_known_type(&own_type)?;
-    release(args, Some(own_type).filter(|_| !names_entry), environment)
+    release(args, (!names_entry).then_some(own_type), environment)
 }
 
 /// If the arguments select no entries, `own_type` selects the caller's own holds of that type.

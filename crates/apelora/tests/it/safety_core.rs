@@ -36,7 +36,7 @@ fn sentences(source: &str) -> Vec<String> {
     let parts: Vec<_> = code.split('"').collect();
     let is_word = |word: &&str| word.trim_end_matches(['.', ',', ':', ';']).chars().all(char::is_alphabetic);
     let mut found = Vec::new();
-    for pair in parts.chunks_exact(2) {
+    for pair in parts.as_chunks::<2>().0 {
         let is_allowed = ALLOWED_AFTER.iter().any(|prefix| pair[0].trim_end().ends_with(prefix));
         // serde needs this one as the `Display` of a parse error.
         let is_serde_error = pair[1] == "`{0}` is not a reason code";

@@ -83,8 +83,8 @@ fn prose_literals(source: &str) -> Vec<String> {
     let code = code.join("\n").replace("\\\n", "").replace("\\\"", "").replace("'\"'", "");
     let parts: Vec<_> = code.split('"').collect();
     // The reasons of lints are for developers.
-    let literals =
-        parts.chunks_exact(2).filter(|pair| !pair[0].trim_end().ends_with("reason =")).map(|pair| pair[1]);
+    let (pairs, _) = parts.as_chunks::<2>();
+    let literals = pairs.iter().filter(|pair| !pair[0].trim_end().ends_with("reason =")).map(|pair| pair[1]);
     literals
         .filter(|text| text.contains(' ') || text.starts_with(char::is_uppercase))
         .map(str::to_owned)

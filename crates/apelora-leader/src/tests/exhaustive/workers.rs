@@ -193,8 +193,7 @@ impl Exploration {
             fresh_id: RecordId(Uuid::from_u128(s.ids)),
         };
         let mut offline = 0;
-        for m in 0..self.members {
-            let server = &mut s.servers[m];
+        for (m, server) in s.servers.iter_mut().enumerate().take(self.members) {
             if server.online {
                 // The server may still be listed as Online although it is already off.
                 server.was_off &= server.power == Power::Off;
