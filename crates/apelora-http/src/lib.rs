@@ -60,6 +60,6 @@ pub use persistent_connection::{CertificateCheck, PersistentConnection, Traffic}
 pub use pool::ConnectionPool;
 pub use renewable::{LeafCertificate, RenewableTrust, TrustRules};
 pub use tls_refusal::TlsRefusal;
-pub use trust::{PinFileError, Trust, install_crypto_provider};
+pub use trust::{PinFileError, Trust, crypto_provider, install_crypto_provider};
 pub use tunnel::Tunnel;
 pub use websocket::{WebSocket, WebSocketAnswer};

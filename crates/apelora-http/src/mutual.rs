@@ -7,7 +7,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring::default_provider;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -19,7 +18,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::pin::sha256;
-use crate::{BoxIo, ClientIdentity};
+use crate::{BoxIo, ClientIdentity, crypto_provider};
 
 /// Connects to the peer whose certificate has a digest that begins with `pin`. The caller sets the time limit.
 ///
@@ -30,7 +29,7 @@ pub async fn connect(
     identity: Option<&ClientIdentity>,
     pin: &[u8; 16],
 ) -> io::Result<BoxIo> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+    let builder = ClientConfig::builder_with_provider(Arc::new(crypto_provider()))
         .with_protocol_versions(&[&TLS13])
         .map_err(io::Error::other)?
         .dangerous()
@@ -53,7 +52,7 @@ pub async fn connect(
 /// # Errors
 /// Fails if the handshake does.
 pub async fn accept(tcp: TcpStream, identity: &ClientIdentity) -> io::Result<(BoxIo, [u8; 32])> {
-    let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+    let mut config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
         .with_protocol_versions(&[&TLS13])
         .map_err(io::Error::other)?
         .with_client_cert_verifier(KeyHolder::new())
@@ -76,7 +75,7 @@ struct KeyHolder(WebPkiSupportedAlgorithms);
 
 impl KeyHolder {
     fn new() -> Arc<Self> {
-        Arc::new(Self(default_provider().signature_verification_algorithms))
+        Arc::new(Self(crypto_provider().signature_verification_algorithms))
     }
 }
 

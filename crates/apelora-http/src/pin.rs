@@ -130,7 +130,7 @@ ScWl4m4BpHopqYT3iEl/K9Qtpht2YwdzSgIkpQ==
     #[test]
     fn a_pinned_certificate_with_a_short_rsa_key_is_refused_as_too_short() {
         let certificate = CertificateDer::from_pem_slice(RSA_1024.as_bytes()).unwrap();
-        let provider = rustls::crypto::ring::default_provider();
+        let provider = crate::crypto_provider();
         let verifier = PinnedLeafVerifier::new(vec![sha256(&certificate)], None, &provider);
         let (name, now) =
             (ServerName::try_from("bmc").unwrap(), UnixTime::since_unix_epoch(Default::default()));

@@ -182,7 +182,7 @@ mod tests {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(pem::certificates(authority.pem().as_bytes()).unwrap());
         let check = AuthorityCheck { roots: Arc::new(roots), rules: rules.clone() };
-        let provider = rustls::crypto::ring::default_provider();
+        let provider = crate::crypto_provider();
         let verifier = PinnedLeafVerifier::new(rules.pins.clone(), Some(check), &provider);
         let in_2027 = UnixTime::since_unix_epoch(Duration::from_secs(1_800_000_000));
         let address = ServerName::try_from("10.0.0.1").unwrap();

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::client::Resumption;
-use rustls::crypto::ring::default_provider;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, RootCertStore};
 
@@ -82,10 +82,19 @@ pub(crate) fn pinned_certificates(path: &Path) -> Result<Vec<CertificateDer<'sta
     Ok(certificates)
 }
 
+/// Returns the cryptography for all TLS connections and listeners.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but it is the project's one cryptography library"
+)]
+pub fn crypto_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 /// Makes `ring` the default cryptography of this process, for libraries that set up TLS themselves.
 pub fn install_crypto_provider() {
     // This fails only if a provider is installed already.
-    drop(default_provider().install_default());
+    drop(crypto_provider().install_default());
 }
 
 /// Creates the TLS configuration of a connection. This function reads files, so call it on a blocking thread.
@@ -93,7 +102,7 @@ pub(crate) fn client_config(
     trust: &Trust,
     identity: Option<&ClientIdentity>,
 ) -> Result<Arc<ClientConfig>, TlsRefusal> {
-    let provider = Arc::new(default_provider());
+    let provider = Arc::new(crypto_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
         .map_err(|error| TlsRefusal::Unusable(error.to_string()))?;

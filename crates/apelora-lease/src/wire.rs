@@ -60,8 +60,9 @@ impl Wire {
         {
             *record = encode_own(report.own);
         }
+        let mut datagram = vec![VERSION, self.own, to];
         // Writing to a vector cannot fail.
-        let mut datagram = postcard::to_extend(&message, vec![VERSION, self.own, to]).unwrap_or_default();
+        datagram.extend(postcard::to_vec(&message).unwrap_or_default());
         let tag = self.keyed.clone().chain_update(&datagram).finalize();
         datagram.extend_from_slice(&tag.into_bytes());
         datagram

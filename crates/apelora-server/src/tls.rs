@@ -4,10 +4,10 @@ use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use apelora_http::crypto_provider;
 use apelora_http::pem;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::{self, ServerConfig};
 use tokio_rustls::server::TlsStream;
 use zeroize::Zeroizing;
@@ -73,7 +73,7 @@ fn acceptor(files: &TlsFiles) -> Result<TlsAcceptor, String> {
     let read = |path| config_files::read(path).map(Zeroizing::new);
     let chain = pem::certificates(&read(cert).map_err(|e| bad_cert(&e))?).map_err(|e| bad_cert(&e))?;
     let private = pem::private_keys(&read(key).map_err(|e| bad_key(&e))?).map_err(|e| bad_key(&e))?.remove(0);
-    let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+    let mut config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
         .with_safe_default_protocol_versions()
         .map_err(|e| e.to_string())?
         .with_no_client_auth()

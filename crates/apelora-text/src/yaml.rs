@@ -91,7 +91,7 @@ pub fn parse(text: &str, limits: YamlLimits) -> Result<Option<Arc<Yaml>>, Locate
             syntax_error(position.line, &format!("{}{hint}", error.kind()))
         })?;
         let line = span.start.line().max(1);
-        if matches!(event, Event::DocumentStart(..)) {
+        if matches!(event, Event::DocumentStart { .. }) {
             documents += 1;
             if documents > 1 {
                 return Err((line, YamlProblem::SeveralDocuments));
@@ -101,7 +101,7 @@ pub fn parse(text: &str, limits: YamlLimits) -> Result<Option<Arc<Yaml>>, Locate
             return Err(syntax_error(line, "a tab is used for indentation instead of spaces"));
         }
         // The parser takes such indentation for a part of the key, which moves the key to another level.
-        if let Event::Scalar(scalar, ScalarStyle::Plain, ..) = &event
+        if let Event::Scalar { value: scalar, style: ScalarStyle::Plain { .. }, .. } = &event
             && scalar.starts_with(char::is_whitespace)
             && let Some(found) = look_alike(text, Position { line, character: span.start.col() + 1 })
         {
@@ -176,24 +176,24 @@ struct OpenCollection {
 impl TreeBuilder {
     fn push_event(&mut self, event: Event<'_>, line: usize) -> Result<(), LocatedProblem> {
         match event {
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
                 check_tag(tag.as_deref(), "str", line)?;
                 // A scalar tagged `!!str` is a string, even if it is unquoted.
-                let plain = style == ScalarStyle::Plain && tag.is_none();
+                let plain = matches!(style, ScalarStyle::Plain { .. }) && tag.is_none();
                 let value = YamlValue::Scalar { text: text.into_owned(), plain };
                 self.add(Yaml { line, value, anchored: anchor != 0, depth: 1 }, anchor)?;
             }
-            Event::SequenceStart(_, anchor, tag) => {
+            Event::SequenceStart { anchor_id: anchor, tag, .. } => {
                 check_tag(tag.as_deref(), "seq", line)?;
                 self.begin(OpenCollection { line, anchor, is_mapping: false, children: Vec::new() })?;
             }
-            Event::MappingStart(_, anchor, tag) => {
+            Event::MappingStart { anchor_id: anchor, tag, .. } => {
                 check_tag(tag.as_deref(), "map", line)?;
                 self.begin(OpenCollection { line, anchor, is_mapping: true, children: Vec::new() })?;
             }
-            Event::SequenceEnd | Event::MappingEnd => self.end()?,
-            Event::Alias(id) => {
-                let Some(shared) = self.anchors.get(&id).cloned() else {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => self.end()?,
+            Event::Alias { anchor_id, .. } => {
+                let Some(shared) = self.anchors.get(&anchor_id).cloned() else {
                     return Err(syntax_error(line, "an alias names a value it is part of"));
                 };
                 // Nested aliases could otherwise build a tree so deep that dropping it overflows the stack.

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use apelora_http::crypto_provider;
 use apelora_http::{
     Cause, ClientIdentity, Connection, Endpoint, HttpError, IdentityProblem, Peer, TlsRefusal, Trust,
 };
@@ -13,7 +14,6 @@ use rcgen::{
 };
 use ring::digest::{SHA256, digest};
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::ring::default_provider;
 use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -87,7 +87,7 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, cert, dss, &default_provider().signature_verification_algorithms)
+        verify_tls12_signature(message, cert, dss, &crypto_provider().signature_verification_algorithms)
     }
 
     fn verify_tls13_signature(
@@ -96,11 +96,11 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, cert, dss, &default_provider().signature_verification_algorithms)
+        verify_tls13_signature(message, cert, dss, &crypto_provider().signature_verification_algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        default_provider().signature_verification_algorithms.supported_schemes()
+        crypto_provider().signature_verification_algorithms.supported_schemes()
     }
 }
 
@@ -116,7 +116,7 @@ impl MutualTlsServer {
         let server = Pair::new();
         let verifier = Arc::new(ClientVerifier { accepted: client.der.to_vec(), received: Mutex::default() });
         let key = PrivateKeyDer::try_from(KeyPair::from_pem(&server.key).unwrap().serialize_der()).unwrap();
-        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        let config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
             .with_protocol_versions(&[version])
             .unwrap()
             .with_client_cert_verifier(verifier.clone())
@@ -225,7 +225,7 @@ async fn nothing_is_shown_to_a_peer_that_is_not_believed() {
 async fn a_peer_that_does_not_ask_is_shown_nothing() {
     let server = Pair::new();
     let key = PrivateKeyDer::try_from(KeyPair::from_pem(&server.key).unwrap().serialize_der()).unwrap();
-    let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+    let config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
         .with_no_client_auth()

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use rustls::crypto::ring::default_provider;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+
+use crate::https::crypto_provider;
 
 /// A TLS verifier that accepts any client certificate, and also clients without one.
 ///
@@ -17,7 +18,7 @@ pub(super) struct AnyClientVerifier(WebPkiSupportedAlgorithms);
 
 impl AnyClientVerifier {
     pub(super) fn new() -> Arc<Self> {
-        Arc::new(Self(default_provider().signature_verification_algorithms))
+        Arc::new(Self(crypto_provider().signature_verification_algorithms))
     }
 }
 

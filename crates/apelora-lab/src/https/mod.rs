@@ -9,3 +9,8 @@ pub use crate::listener::ListenerHandle;
 pub use message::{AfterResponse, Framing, FullResponse, HttpReply, ReceivedRequest};
 pub use pki::{CertificateAuthority, CertificatePlan, PkiError, TlsIdentity, TlsVersion, Validity};
 pub use server::{Handler, HttpsServer, Stats};
+
+#[expect(deprecated, reason = "the simulated servers need no post-quantum key exchange")]
+fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}

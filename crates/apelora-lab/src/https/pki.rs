@@ -8,11 +8,11 @@ use rcgen::{
     IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P384_SHA384, SanType, date_time_ymd,
 };
 use rustls::ServerConfig;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use crate::https::client_verifier::AnyClientVerifier;
+use crate::https::crypto_provider;
 use crate::stable_ids::fingerprint;
 
 /// An error while creating a certificate.
@@ -263,7 +263,7 @@ impl TlsIdentity {
             TlsVersion::V13 => &rustls::version::TLS13,
         };
         let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(self.key.serialize_der()));
-        let provider = Arc::new(default_provider());
+        let provider = Arc::new(crypto_provider());
         let chain = std::iter::once(&self.certificate).chain(&self.extra_certificate).cloned().collect();
         // The usual constructor would check that certificate and key belong together.
         let key = CertifiedKey::new(chain, provider.key_provider.load_private_key(key)?);

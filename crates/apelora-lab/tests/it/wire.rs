@@ -4,10 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_http::crypto_provider;
 use apelora_lab::https::TlsIdentity;
 use apelora_lab::incus::Cluster;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring::default_provider;
 use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -45,7 +45,7 @@ impl ServerCertVerifier for Pinned {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, cert, dss, &default_provider().signature_verification_algorithms)
+        verify_tls12_signature(message, cert, dss, &crypto_provider().signature_verification_algorithms)
     }
 
     fn verify_tls13_signature(
@@ -54,11 +54,11 @@ impl ServerCertVerifier for Pinned {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, cert, dss, &default_provider().signature_verification_algorithms)
+        verify_tls13_signature(message, cert, dss, &crypto_provider().signature_verification_algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        default_provider().signature_verification_algorithms.supported_schemes()
+        crypto_provider().signature_verification_algorithms.supported_schemes()
     }
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn client(
     version: &'static SupportedProtocolVersion,
 ) -> TlsConnector {
     let pinned = Pinned(CertificateDer::from_pem_slice(pin.as_bytes()).unwrap().to_vec());
-    let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+    let builder = ClientConfig::builder_with_provider(Arc::new(crypto_provider()))
         .with_protocol_versions(&[version])
         .unwrap()
         .dangerous()

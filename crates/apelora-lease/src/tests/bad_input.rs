@@ -143,7 +143,7 @@ proptest! {
 
     #[test]
     fn a_signed_datagram_needs_a_right_header_and_a_whole_message(message in message(), at: Index) {
-        let (wire, body) = (Wire::new(&three(), 0), postcard::to_allocvec(&message).unwrap());
+        let (wire, body) = (Wire::new(&three(), 0), postcard::to_vec(&message).unwrap());
         for header in [[0, 1, 0], [2, 1, 0], [1, 0, 0], [1, 3, 0], [1, 1, 2]] {
             prop_assert_eq!(wire.open(&sign(&[&header, &body[..]].concat())), None);
         }
@@ -164,7 +164,7 @@ proptest! {
         message in message(),
         noise in vec((any::<Index>(), vec(prop_oneof![0..6_u8, Just(0xff), any::<u8>()], 0..12)), 1..4),
     ) {
-        let mut body = postcard::to_allocvec(&message).unwrap();
+        let mut body = postcard::to_vec(&message).unwrap();
         for (at, bytes) in noise {
             let at = at.index(body.len() + 1);
             body.splice(at..body.len().min(at + 1), bytes);

@@ -52,7 +52,7 @@ fn messages_keep_their_format() {
         (Message::Pong(9), "0509"),
     ];
     for (message, bytes) in messages {
-        assert_eq!(hex(&postcard::to_allocvec(&message).unwrap()), bytes);
+        assert_eq!(hex(&postcard::to_vec(&message).unwrap()), bytes);
     }
     let variants = (
         [Grant::Nothing, Grant::Timed, Grant::Endless, Grant::Barred],
@@ -60,7 +60,7 @@ fn messages_keep_their_format() {
         [Valve::Released, Valve::Open, Valve::Releasing, Valve::Closed],
         [Valve::Barred, Valve::HoldsIncus, Valve::OpenedByHand, Valve::NotEnrolled],
     );
-    assert_eq!(hex(&postcard::to_allocvec(&variants).unwrap()), "00010203000102030001020304050607");
+    assert_eq!(hex(&postcard::to_vec(&variants).unwrap()), "00010203000102030001020304050607");
 }
 
 /// Seals a report of the seat 1. Returns its record as a leader of 0.3.0 reads it, and what is decoded from that.

@@ -24,10 +24,10 @@ fn recorded() -> BTreeMap<String, RecordedRule> {
     let mut key: Option<String> = None;
     for event in Parser::new_from_str(&text) {
         match event.unwrap().0 {
-            Event::MappingStart(..) => path.push((key.take().unwrap_or_default(), true)),
-            Event::SequenceStart(..) => path.push((key.take().unwrap_or_default(), false)),
-            Event::MappingEnd | Event::SequenceEnd => drop(path.pop()),
-            Event::Scalar(value, ..) => {
+            Event::MappingStart { .. } => path.push((key.take().unwrap_or_default(), true)),
+            Event::SequenceStart { .. } => path.push((key.take().unwrap_or_default(), false)),
+            Event::MappingEnd { .. } | Event::SequenceEnd { .. } => drop(path.pop()),
+            Event::Scalar { value, .. } => {
                 let in_mapping = path.last().is_some_and(|(_, is_mapping)| *is_mapping);
                 match key.take() {
                     None if in_mapping => key = Some(value.into_owned()),

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 use std::path::Path;
-use std::sync::Weak;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use rusqlite::config::DbConfig;
@@ -70,10 +70,31 @@ impl Action for Fetch {
     }
 }
 
+/// When SQLite interrupts the statement that is running.
+#[derive(Debug, Default)]
+enum Interrupt {
+    #[default]
+    Never,
+    At(Instant),
+    WhenDropped(Weak<()>),
+}
+
+impl Interrupt {
+    fn is_due(&self) -> bool {
+        match self {
+            Self::Never => false,
+            Self::At(deadline) => Instant::now() >= *deadline,
+            Self::WhenDropped(caller) => caller.strong_count() == 0,
+        }
+    }
+}
+
 /// An open connection. Dropping it closes it, which rolls its transaction back.
 #[derive(Debug)]
 pub(super) struct Session {
     conn: Connection,
+    /// Shared with the progress handler, which cannot be replaced while a statement borrows the connection.
+    interrupt: Arc<Mutex<Interrupt>>,
     /// The statements that took longer than [`QUICK`] when they last ran.
     slow: HashSet<String>,
     /// Those who have written their changes into the open transaction, and wait for its commit. A sender is dropped
@@ -83,14 +104,18 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn open(path: &Path, access: Access) -> Result<Self, DbError> {
-        let conn = Connection::open_with_flags(
+        let mut conn = Connection::open_with_flags(
             path,
             OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX,
         )?;
         conn.set_prepared_statement_cache_capacity(STATEMENTS);
         // Otherwise SQLite compiles a statement again whenever its `LIMIT` is bound.
         conn.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
-        let session = Self { conn, slow: HashSet::new(), waiting: Vec::new() };
+        let interrupt = Arc::<Mutex<Interrupt>>::default();
+        let shared = Arc::clone(&interrupt);
+        let is_due = move || shared.lock().unwrap_or_else(PoisonError::into_inner).is_due();
+        conn.progress_handler(INSTRUCTIONS_PER_CHECK, Some(is_due))?;
+        let mut session = Self { conn, interrupt, slow: HashSet::new(), waiting: Vec::new() };
         session.run(match access {
             Access::Read => "PRAGMA query_only = 1",
             // With FULL, committed changes survive a power loss. A savepoint would otherwise need a temporary file.
@@ -103,8 +128,8 @@ impl Session {
     }
 
     /// Runs statements without parameters, and waits for locks.
-    pub(super) fn run(&self, text: &str) -> Result<(), DbError> {
-        self.waiting_for_locks(|| Ok(self.conn.execute_batch(text)?))
+    pub(super) fn run(&mut self, text: &str) -> Result<(), DbError> {
+        self.waiting_for_locks(|session| Ok(session.conn.execute_batch(text)?))
     }
 
     /// Runs a statement, and waits for locks. A query ends early if its `caller` is gone.
@@ -115,14 +140,12 @@ impl Session {
         caller: Weak<()>,
     ) -> Result<A::Output, DbError> {
         let started_at = Instant::now();
-        let result = self.waiting_for_locks(|| {
-            let mut statement = self.conn.prepare_cached(&sql.text)?;
+        let result = self.waiting_for_locks(|session| {
+            let mut statement = session.conn.prepare_cached(&sql.text)?;
             values::bind(&mut statement, &sql.values)?;
-            let is_query = statement.readonly();
-            self.interrupted_if(
-                move || is_query && caller.strong_count() == 0,
-                || action.apply(&mut statement),
-            )
+            let interrupt =
+                if statement.readonly() { Interrupt::WhenDropped(caller) } else { Interrupt::Never };
+            session.with_interrupt(interrupt, || action.apply(&mut statement))
         });
         if started_at.elapsed() < QUICK {
             self.slow.remove(&sql.text);
@@ -164,7 +187,7 @@ impl Session {
             // roll the transaction back.
             return self.in_transaction().then(|| action.apply(&mut statement)).transpose();
         }
-        match self.interrupted_if(move || Instant::now() >= until, || action.apply(&mut statement)) {
+        match self.with_interrupt(Interrupt::At(until), || action.apply(&mut statement)) {
             Err(error) if matches!(error.class, ErrorClass::LockWait | ErrorClass::Timeout) => Ok(None),
             result => result.map(Some),
         }
@@ -180,7 +203,7 @@ impl Session {
         if self.waiting.is_empty() {
             return true;
         }
-        let result = self.waiting_for_locks(|| self.control("COMMIT"));
+        let result = self.waiting_for_locks(|session| session.control("COMMIT"));
         for waiting in self.waiting.drain(..) {
             // One who has stopped waiting looks the result up.
             let _ = waiting.send(result.as_ref().copied().map_err(DbError::duplicate));
@@ -192,21 +215,18 @@ impl Session {
         !self.conn.is_autocommit()
     }
 
-    fn interrupted_if<T>(
-        &self,
-        must_end: impl FnMut() -> bool + Send + 'static,
-        work: impl FnOnce() -> Result<T, DbError>,
-    ) -> Result<T, DbError> {
-        self.conn.progress_handler(INSTRUCTIONS_PER_CHECK, Some(must_end))?;
+    fn with_interrupt<T>(&self, interrupt: Interrupt, work: impl FnOnce() -> T) -> T {
+        let set = |interrupt| *self.interrupt.lock().unwrap_or_else(PoisonError::into_inner) = interrupt;
+        set(interrupt);
         let result = work();
-        self.conn.progress_handler(0, None::<fn() -> bool>)?;
+        set(Interrupt::Never);
         result
     }
 
-    fn waiting_for_locks<T>(&self, work: impl FnOnce() -> Result<T, DbError>) -> Result<T, DbError> {
+    fn waiting_for_locks<T>(&mut self, work: impl FnOnce(&Self) -> Result<T, DbError>) -> Result<T, DbError> {
         self.conn.busy_handler(Some(wait_for_lock))?;
-        let result = work();
-        self.conn.busy_handler(None)?;
+        let result = work(self);
+        self.conn.busy_handler(None::<fn(i32) -> bool>)?;
         result
     }
 }
