@@ -128,7 +128,7 @@ mod tests {
         {
             let decode = |word: &str| {
                 assert!("Subject: ".len() + word.len() <= 76, "{word}");
-                let encoded = word.strip_prefix("=?utf-8?B?").unwrap().strip_suffix("?=").unwrap();
+                let encoded = word.strip_circumfix("=?utf-8?B?", "?=").unwrap();
                 String::from_utf8(BASE64.decode(encoded).unwrap()).unwrap()
             };
             assert_eq!(encode_subject(&subject).split("\r\n ").map(decode).collect::<String>(), subject);

@@ -1,7 +1,6 @@
 //! Fills an empty database with the demo's nodes, using the store's regular write functions.
 
 use std::cmp::Reverse;
-use std::convert::Infallible;
 
 use apelora_maintenance::{Denial, Stamp, plan};
 use apelora_store::{Cell, ChangeError, NodeChange, NodeColumn, NodeKey, NodePatch, Store};
@@ -16,7 +15,7 @@ const ENROLLED_HOURS_AGO: i64 = 24 * 30;
 pub enum PopulateError {
     /// Creating a node failed.
     #[error("node {0} could not be made")]
-    Node(&'static str, #[source] ChangeError<Infallible>),
+    Node(&'static str, #[source] ChangeError<!>),
     /// Asserting a maintenance entry failed.
     #[error("maintenance of node {0} could not be asserted")]
     Entry(&'static str, #[source] ChangeError<Denial>),

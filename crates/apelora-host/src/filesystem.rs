@@ -52,7 +52,7 @@ const FUSE_NETWORK: [&str; 10] =
 pub fn check(url: &DatabaseUrl) -> Result<Option<String>, UsageError> {
     let Some(file) = url.file() else { return Ok(None) };
     let folder = match file.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => folder,
+        Some(folder) if !folder.is_empty() => folder,
         _ => Path::new("."),
     };
     // If the directory is inaccessible, opening the database will report it.

@@ -269,7 +269,7 @@ impl TlsRefusal {
 
 /// Extracts a certificate's name from `DnsName("bmc")` or `IpAddress(10.0.0.1)`. The result is safe to print.
 fn printable_name(name: &str) -> String {
-    let inside = |kind: &str, end: &str| name.strip_prefix(kind).and_then(|rest| rest.strip_suffix(end));
+    let inside = |kind: &str, end: &str| name.strip_circumfix(kind, end);
     let bare = inside("DnsName(\"", "\")").or_else(|| inside("IpAddress(", ")")).unwrap_or(name);
     bare.chars().filter(char::is_ascii_graphic).take(64).collect()
 }

@@ -227,7 +227,7 @@ fn mac_addresses(settings: &RawEntries, devices: &RawEntries) -> BTreeSet<String
     }
     // `last_state.hwaddr` is the address that a passed-through NIC had on the host.
     let is_generated = |key: &str| {
-        let device = key.strip_prefix("volatile.").and_then(|rest| rest.strip_suffix(".hwaddr"));
+        let device = key.strip_circumfix("volatile.", ".hwaddr");
         device.is_some_and(|device| !device.contains(".last_state"))
     };
     let generated = settings.iter().filter(|(key, _)| is_generated(key));

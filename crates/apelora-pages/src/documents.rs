@@ -96,7 +96,7 @@ fn headings(events: &[Event<'_>]) -> Vec<Heading> {
 
 /// Returns the id of `<a id="…">`, with which a renamed heading keeps its released URL fragment.
 fn alias(html: &str) -> Option<&str> {
-    html.strip_prefix("<a id=\"")?.strip_suffix("\">").filter(|id| slug(id) == *id)
+    html.strip_circumfix("<a id=\"", "\">").filter(|id| slug(id) == *id)
 }
 
 fn slug(text: &str) -> String {

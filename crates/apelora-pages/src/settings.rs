@@ -151,7 +151,7 @@ fn table(settings: &[&Setting]) -> Markup {
 /// They come from the table in `docs/settings.md`, which a test keeps equal to the program's settings.
 fn key_and_meaning(name: &str) -> Option<(&'static str, &'static str)> {
     documents::markdown("settings")?.lines().find_map(|row| {
-        let mut cells = row.strip_prefix("| ")?.strip_suffix(" |")?.splitn(5, " | ");
+        let mut cells = row.strip_circumfix("| ", " |")?.splitn(5, " | ");
         let key = cells.next()?.trim_matches('`');
         (cells.next()?.trim_matches('`') == name).then_some((key, cells.nth(2)?))
     })

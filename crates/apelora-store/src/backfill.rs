@@ -63,7 +63,7 @@ pub(crate) enum UpdatePin {
 impl RetryableWrite for UpdatePin {
     type Locked = Pin;
     type Output = Pin;
-    type Refusal = std::convert::Infallible;
+    type Refusal = !;
 
     async fn lock(&mut self, tx: &mut Conn) -> Result<Pin, DbError> {
         microversion_pin::lock(tx).await
@@ -194,7 +194,7 @@ pub(crate) struct BatchResult {
 impl RetryableWrite for ReconcileBatch<'_> {
     type Locked = Vec<(NodeRow, LockedNode)>;
     type Output = BatchResult;
-    type Refusal = std::convert::Infallible;
+    type Refusal = !;
 
     /// Returns one id for the whole batch, distinct from the change ids of its nodes.
     fn change_id(&self) -> Uuid {

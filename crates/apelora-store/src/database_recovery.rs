@@ -90,7 +90,7 @@ impl RetryableWrite for RecordRecovery<'_> {
     const TAKES_LOCK: bool = false;
     type Locked = ();
     type Output = ();
-    type Refusal = std::convert::Infallible;
+    type Refusal = !;
 
     async fn lock(&mut self, _: &mut Conn) -> Result<(), DbError> {
         Ok(())

@@ -1,7 +1,6 @@
 //! Records the deletion of held nodes by Ironic. [`apelora_maintenance::deletion`] builds the rows.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 
 use apelora_maintenance::{AuditEvent, Authority, MaintenanceAction, Stamp, deletion};
 use futures_util::future::BoxFuture;
@@ -112,7 +111,7 @@ impl RetryableWrite for RecordDeletion<'_> {
     const TAKES_LOCK: bool = false;
     type Locked = ();
     type Output = ();
-    type Refusal = Infallible;
+    type Refusal = !;
 
     fn change_id(&self) -> Uuid {
         self.stamp.change
@@ -123,7 +122,7 @@ impl RetryableWrite for RecordDeletion<'_> {
         Ok(())
     }
 
-    async fn write(&mut self, tx: &mut Conn, (): ()) -> Result<(), Abort<Infallible>> {
+    async fn write(&mut self, tx: &mut Conn, (): ()) -> Result<(), Abort<!>> {
         let row = match self.step {
             Step::Request(row) => Some(row.clone()),
             Step::Complete { node_uuid, has_reported } => {

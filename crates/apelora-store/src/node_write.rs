@@ -1,7 +1,5 @@
 //! Transactions that create, change and delete nodes.
 
-use std::convert::Infallible;
-
 use apelora_maintenance::{Entry, Outcome, Plan, Stamp};
 use uuid::Uuid;
 
@@ -111,7 +109,7 @@ pub(crate) async fn apply_plan(
     row: &mut NodeRow,
     plan: &Plan,
     stamp: &Stamp,
-) -> Result<(), Abort<Infallible>> {
+) -> Result<(), Abort<!>> {
     write_plan(tx, row, plan, stamp).await?;
     node::update(tx, row, &NodePatch::new(), Some(plan), stamp.at).await?;
     let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
@@ -180,7 +178,7 @@ impl RetryableWrite for InsertNode<'_> {
     const TAKES_LOCK: bool = false;
     type Locked = ();
     type Output = ChangedNode;
-    type Refusal = ChangeError<Infallible>;
+    type Refusal = ChangeError<!>;
 
     fn change_id(&self) -> Uuid {
         self.stamp.change

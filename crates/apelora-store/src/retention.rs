@@ -2,7 +2,6 @@
 //!
 //! Other fence records, their evidence and proofs are never deleted.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -147,13 +146,13 @@ enum DeleteBatch {
 impl RetryableWrite for DeleteBatch {
     type Locked = ();
     type Output = u64;
-    type Refusal = Infallible;
+    type Refusal = !;
 
     async fn lock(&mut self, _tx: &mut Conn) -> Result<(), DbError> {
         Ok(())
     }
 
-    async fn write(&mut self, tx: &mut Conn, (): ()) -> Result<u64, Abort<Infallible>> {
+    async fn write(&mut self, tx: &mut Conn, (): ()) -> Result<u64, Abort<!>> {
         Ok(match *self {
             Self::History { node_id, before, limit } => {
                 let records = history::oldest(tx, node_id, before, u64::try_from(limit).unwrap_or(0)).await?;

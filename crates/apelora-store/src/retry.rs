@@ -112,8 +112,8 @@ pub(crate) enum WriteError<R> {
     Unknown(DatabaseMessage),
 }
 
-impl From<WriteError<std::convert::Infallible>> for StoreError {
-    fn from(error: WriteError<std::convert::Infallible>) -> Self {
+impl From<WriteError<!>> for StoreError {
+    fn from(error: WriteError<!>) -> Self {
         match error {
             WriteError::Refused(never) => match never {},
             WriteError::Charset => {

@@ -2,7 +2,6 @@
 
 mod write_probe;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -273,7 +272,7 @@ impl Store {
         stamp: &'a Stamp,
         fields: NodePatch,
         plan: Option<Plan>,
-    ) -> BoxFuture<'a, Result<ChangedNode, ChangeError<Infallible>>> {
+    ) -> BoxFuture<'a, Result<ChangedNode, ChangeError<!>>> {
         Box::pin(async move {
             fields.check().map_err(ChangeError::Unstorable)?;
             let Some(Cell::Text(uuid)) = fields.get(NodeColumn::Uuid) else {

@@ -1,6 +1,5 @@
 //! Starts and ends the scheduled windows that are due.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use apelora_maintenance::{
@@ -78,18 +77,14 @@ struct AdvanceBatch {
 impl RetryableWrite for AdvanceBatch {
     type Locked = Vec<NodeRow>;
     type Output = Vec<AuditEvent>;
-    type Refusal = Infallible;
+    type Refusal = !;
 
     /// Ignores Ironic's reservations, which can last for a whole deployment. A window must start on time.
     async fn lock(&mut self, tx: &mut Conn) -> Result<Self::Locked, DbError> {
         node::lock_all(tx, &self.ids(), false).await
     }
 
-    async fn write(
-        &mut self,
-        tx: &mut Conn,
-        mut rows: Self::Locked,
-    ) -> Result<Self::Output, Abort<Infallible>> {
+    async fn write(&mut self, tx: &mut Conn, mut rows: Self::Locked) -> Result<Self::Output, Abort<!>> {
         let actor = Authority::service(CONDUCTOR);
         let mut entries = entry::read_for_nodes(tx, &self.ids()).await?;
         let mut windows = window::read_for_nodes(tx, &self.ids()).await?;

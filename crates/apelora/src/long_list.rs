@@ -55,7 +55,7 @@ pub(crate) fn incomplete(printed: usize, error: ClientError) -> CommandError {
 /// Formats `rows` as a part of an indented JSON array.
 fn json_part<T: Serialize>(rows: &[T], is_first: bool, is_last: bool) -> Result<String, CommandError> {
     let array = serde_json::to_string_pretty(rows).map_err(|error| CommandError::from_error(&error))?;
-    let Some(items) = array.strip_prefix("[\n").and_then(|rest| rest.strip_suffix("\n]")) else {
+    let Some(items) = array.strip_circumfix("[\n", "\n]") else {
         return Ok(array + "\n");
     };
     let (opening, closing) = (if is_first { "[\n" } else { "" }, if is_last { "\n]" } else { "," });

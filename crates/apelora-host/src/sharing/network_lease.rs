@@ -46,7 +46,7 @@ pub(super) fn check_step(before: Option<&Roster>, after: &Roster) -> Result<(), 
             begins && before.phase != On && after.generation > before.generation && after.key != before.key
         }
     });
-    is_allowed.then_some(()).ok_or_else(|| {
+    is_allowed.ok_or_else(|| {
         "the network lease is not in the state that this change needs, and nothing was overwritten. See `apelora \
          network-lease show`, and repeat the command"
             .to_owned()

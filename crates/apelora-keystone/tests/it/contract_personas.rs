@@ -54,7 +54,7 @@ async fn contract_keystone_personas() {
     let mut ran = 0;
     for entry in fs::read_dir(data("")).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
-        let Some(persona) = name.strip_prefix("token-").and_then(|rest| rest.strip_suffix(".json")) else {
+        let Some(persona) = name.strip_circumfix("token-", ".json") else {
             continue;
         };
         lab.keystone().add_token(persona, body(persona));

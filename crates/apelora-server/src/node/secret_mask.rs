@@ -94,7 +94,7 @@ fn unquoted(string: &str) -> Option<Cow<'_, str>> {
     if string.contains('\\') {
         return serde_json::from_str(string).ok().map(Cow::Owned);
     }
-    Some(Cow::Borrowed(string.strip_prefix('"')?.strip_suffix('"')?))
+    Some(Cow::Borrowed(string.strip_circumfix('"', '"')?))
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 //!
 //! An event carries no data. The page reacts by fetching itself again, with the usual access checks.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,7 +71,7 @@ impl OpenPages {
     }
 
     /// Sends events to one page until `closing` completes, even if the page is still waiting for its turn.
-    async fn serve_page(&self, events: Sender<Bytes, Infallible>, closing: impl Future<Output = ()>) {
+    async fn serve_page(&self, events: Sender<Bytes, !>, closing: impl Future<Output = ()>) {
         tokio::select! {
             () = closing => {}
             () = self.send_events(events) => {}
@@ -80,7 +79,7 @@ impl OpenPages {
     }
 
     /// Sends events to one page for as long as it takes them.
-    async fn send_events(&self, mut events: Sender<Bytes, Infallible>) {
+    async fn send_events(&self, mut events: Sender<Bytes, !>) {
         let mut version = self.version.subscribe();
         // Send an event at once: something may have changed since the page was rendered.
         version.mark_changed();

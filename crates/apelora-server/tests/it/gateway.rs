@@ -1,6 +1,5 @@
 //! Tests the gateway against Ironic and Apelora stubs that record the requests they receive.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
@@ -63,7 +62,7 @@ where
     let address = listener.local_addr().unwrap();
     let router = Router::new().fallback(move |request: Request| {
         let answer = answer.clone();
-        async move { Ok::<_, Infallible>(answer(request).await) }
+        async move { Ok::<_, !>(answer(request).await) }
     });
     tokio::spawn(async move { axum::serve(listener, router).await });
     address

@@ -118,7 +118,7 @@ async fn every_route_for_every_persona() {
         .unwrap()
         .filter_map(|file| {
             let name = file.unwrap().file_name().into_string().unwrap();
-            Some(name.strip_prefix("token-")?.strip_suffix(".json")?.to_owned())
+            Some(name.strip_circumfix("token-", ".json")?.to_owned())
         })
         .collect();
     assert_eq!(

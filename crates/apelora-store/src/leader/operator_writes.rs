@@ -435,7 +435,7 @@ struct RecordRestore<'a> {
 impl RetryableWrite for RecordRestore<'_> {
     type Locked = ();
     type Output = u64;
-    type Refusal = std::convert::Infallible;
+    type Refusal = !;
 
     fn change_id(&self) -> Uuid {
         self.stamp.change

@@ -98,7 +98,7 @@ impl RetryableWrite for Announce<'_> {
     /// Whether the memory still had the expected version.
     type Locked = bool;
     type Output = bool;
-    type Refusal = std::convert::Infallible;
+    type Refusal = !;
 
     async fn lock(&mut self, tx: &mut Conn) -> Result<bool, DbError> {
         let Announcement { version, memory, messages, .. } = self.announcement;

@@ -3,7 +3,6 @@
 //! A server claims a target for one attempt. No other server sends to that target until the result is stored
 //! or the claim has expired.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use apelora_maintenance::Authority;
@@ -241,7 +240,7 @@ impl RetryableWrite for ClaimTarget {
     /// Whether the target was due.
     type Locked = bool;
     type Output = Option<Claim>;
-    type Refusal = Infallible;
+    type Refusal = !;
 
     async fn lock(&mut self, tx: &mut Conn) -> Result<bool, DbError> {
         let update = Query::update()
@@ -253,7 +252,7 @@ impl RetryableWrite for ClaimTarget {
         Ok(tx.execute(&update).await? == 1)
     }
 
-    async fn write(&mut self, tx: &mut Conn, is_due: bool) -> Result<Option<Claim>, Abort<Infallible>> {
+    async fn write(&mut self, tx: &mut Conn, is_due: bool) -> Result<Option<Claim>, Abort<!>> {
         if !is_due {
             return Ok(None);
         }
@@ -290,7 +289,7 @@ struct RenewClaim<'a> {
 impl RetryableWrite for RenewClaim<'_> {
     type Locked = ();
     type Output = Option<bool>;
-    type Refusal = Infallible;
+    type Refusal = !;
 
     async fn lock(&mut self, tx: &mut Conn) -> Result<(), DbError> {
         let until = tx.engine().now(self.clock_offset).add(micros(self.duration));
@@ -299,7 +298,7 @@ impl RetryableWrite for RenewClaim<'_> {
         tx.execute(&update).await.map(drop)
     }
 
-    async fn write(&mut self, tx: &mut Conn, (): ()) -> Result<Option<bool>, Abort<Infallible>> {
+    async fn write(&mut self, tx: &mut Conn, (): ()) -> Result<Option<bool>, Abort<!>> {
         let select =
             Query::select().column("has_new_call").from(TARGETS).and_where(self.claim.is_current()).take();
         Ok(tx.fetch_rows(TARGETS, &select, &[CellKind::Bool]).await?.next().map(|mut row| row.bool()))
@@ -316,7 +315,7 @@ impl RetryableWrite for RecordAttempt<'_> {
     /// Whether the result counts: no later claim or test has overtaken it.
     type Locked = bool;
     type Output = ();
-    type Refusal = Infallible;
+    type Refusal = !;
 
     async fn lock(&mut self, tx: &mut Conn) -> Result<bool, DbError> {
         let AttemptResult { error, failing, pause, is_pause_asked, .. } = self.result;
@@ -349,7 +348,7 @@ impl RetryableWrite for RecordAttempt<'_> {
         Ok(counts)
     }
 
-    async fn write(&mut self, tx: &mut Conn, counts: bool) -> Result<(), Abort<Infallible>> {
+    async fn write(&mut self, tx: &mut Conn, counts: bool) -> Result<(), Abort<!>> {
         for finished in self.result.finished.chunks(CHUNK_SIZE) {
             let is_finished = Expr::col("seq").is_in(finished.iter().copied());
             tx.execute(&Query::delete().from_table(OUTBOX).and_where(is_finished).take()).await?;

@@ -1,7 +1,5 @@
 //! The targets of messages, table `apelora_target`.
 
-use std::convert::Infallible;
-
 use apelora_fencing::reason::ReasonCode;
 use apelora_maintenance::{Authority, Stamp};
 use futures_util::future::BoxFuture;
@@ -238,13 +236,13 @@ impl RetryableWrite for RecordWorks {
     const TAKES_LOCK: bool = false;
     type Locked = ();
     type Output = ();
-    type Refusal = Infallible;
+    type Refusal = !;
 
     async fn lock(&mut self, _tx: &mut Conn) -> Result<(), DbError> {
         Ok(())
     }
 
-    async fn write(&mut self, tx: &mut Conn, (): ()) -> Result<(), Abort<Infallible>> {
+    async fn write(&mut self, tx: &mut Conn, (): ()) -> Result<(), Abort<!>> {
         let is_target = || Expr::col("id").eq(self.target.to_string());
         // The pause after a failure ends. A claim must not, because another attempt would overtake its own.
         let end_pause = Query::update()

@@ -96,7 +96,7 @@ fn address(text: &str, default: Option<&str>) -> Option<SocketAddr> {
 
 /// Joins the lines of a list, and drops a comma at the end of each. It may have TOML's brackets.
 fn list(text: &str) -> String {
-    if let Some(inner) = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+    if let Some(inner) = text.strip_circumfix('[', ']') {
         // A shell may have taken the quotes away.
         let items = list(inner);
         return items

@@ -142,7 +142,7 @@ fn create_file(path: &Path) -> Result<(), (String, io::Error)> {
         let error = io::Error::from(io::ErrorKind::IsADirectory);
         return Err(("it is a directory; name a file in it".to_owned(), error));
     }
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+    let dir = path.parent().filter(|dir| !dir.is_empty());
     if let Some(dir) = dir.filter(|dir| !dir.is_dir()) {
         let hint = format!("the directory {} does not exist; make it first", dir.display());
         return Err((hint, io::Error::from(io::ErrorKind::NotFound)));

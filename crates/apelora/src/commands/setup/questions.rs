@@ -38,7 +38,6 @@ pub(in crate::commands) fn confirm(is_confirmed: bool) -> Result<(), CommandErro
     }
     require_terminal("--yes")?;
     prompt::is_yes("Type yes to go on:")?
-        .then_some(())
         .ok_or_else(|| CommandError::Failed("nothing was changed".to_owned()))
 }
 
