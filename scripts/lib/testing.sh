@@ -89,7 +89,7 @@ uv_install() {
   local venv=$WORK/venv-uv index
   if [[ ! -x $venv/bin/uv ]]; then
     make_venv "$venv"
-    online "$venv/bin/pip" install --quiet --disable-pip-version-check uv==0.14.0
+    online "$venv/bin/pip" install --quiet --disable-pip-version-check uv==0.14.1
   fi
   # uv does not read pip's settings.
   index=${PIP_INDEX_URL:-$("$venv/bin/pip" config get global.index-url 2>/dev/null || true)}
