@@ -116,7 +116,7 @@ impl Pools {
         tokio::time::timeout(limit, tested).await.unwrap_or_else(|_| Err(sqlx::Error::PoolTimedOut.into()))
     }
 
-    /// Drops the idle connections to a database server. An orderly close of TLS would wait for a silent one.
+    /// Drops the idle connections to a database server without an orderly close, because it may be silent.
     fn drop_idle(&self) {
         fn drain<DB: Database>(pool: &sqlx::Pool<DB>) {
             while let Some(conn) = pool.try_acquire() {
@@ -131,6 +131,7 @@ impl Pools {
     }
 
     async fn acquire_untested(&self, timeout: Option<Duration>) -> Result<Conn, DbError> {
+        self.clear_tls_cache();
         let driver_conn = match &self.drivers {
             Drivers::Sqlite(database) => DriverConn::Sqlite(database.reader().await?),
             // These futures have several kilobytes, which every future around them would copy.
@@ -138,6 +139,23 @@ impl Pools {
             Drivers::MariaDb(pool) => DriverConn::MariaDb(Box::pin(pool.acquire()).await?),
         };
         Ok(self.conn(driver_conn, timeout))
+    }
+
+    /// Makes the next new connection read the CA file and the client certificate again, which may have been renewed.
+    ///
+    /// sqlx caches them in the connect options until a TLS option is set.
+    fn clear_tls_cache(&self) {
+        match &self.drivers {
+            Drivers::Sqlite(_) => {}
+            Drivers::Postgres(pool) => {
+                let options = pool.connect_options();
+                pool.set_connect_options((*options).clone().ssl_mode(options.get_ssl_mode()));
+            }
+            Drivers::MariaDb(pool) => {
+                let options = pool.connect_options();
+                pool.set_connect_options((*options).clone().ssl_mode(options.get_ssl_mode()));
+            }
+        }
     }
 
     /// Takes a connection for writes.

@@ -432,3 +432,27 @@ on_engines!(
         }
     }
 );
+
+on_engines!(
+    [postgres, mariadb],
+    #[tokio::test]
+    async fn new_connections_use_a_replaced_ca_file(lab: SharedLab) {
+        let query = if lab.engine == Engine::Postgres { "SHOW ssl_cert_file" } else { "SELECT @@ssl_cert" };
+        Store::upgrade(&lab.config).await.unwrap();
+        let right = fs::read(lab.texts(query).await.remove(0)).unwrap();
+        let wrong = rcgen::generate_simple_self_signed(["other".to_owned()]).unwrap().cert.pem();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, &right).unwrap();
+        let url = DatabaseUrl::parse(&format!("{}?ssl-ca={}", lab.url, file.path().display())).unwrap();
+        let store = Store::connect(&StoreConfig::new(url)).await.unwrap();
+        // These need more connections than are open.
+        let concurrent_pings = || futures_util::future::try_join_all((0..4).map(|_| store.ping()));
+
+        fs::write(&file, wrong).unwrap();
+        let refused = concurrent_pings().await.unwrap_err();
+        assert!(format!("{refused:?}").contains("certificate"), "{refused:?}");
+
+        fs::write(&file, right).unwrap();
+        concurrent_pings().await.unwrap();
+    }
+);
