@@ -10,7 +10,6 @@ use crate::Engine;
 const POSTGRES_PARAMETERS: &[&str] = &[
     "statement-cache-capacity",
     "host",
-    "hostaddr",
     "port",
     "dbname",
     "user",
@@ -59,6 +58,10 @@ impl ServerUrl {
                 Some((name, value)) if tls.take(engine, name, value) => {}
                 Some(("unix_socket", path)) if engine == Engine::MariaDb => {
                     known.push(format!("socket={path}"));
+                }
+                // The address replaces the host, also for the certificate check and where a local socket exists.
+                Some(("hostaddr", address)) if engine == Engine::Postgres => {
+                    known.push(format!("host={address}"));
                 }
                 _ if parameter.contains('@') => return Err(UNENCODED),
                 Some((name, _)) if OTHER_PROGRAMS_PARAMETERS.contains(&name) => {}
@@ -141,6 +144,12 @@ mod tests {
             let expected = ServerUrl { for_driver: text.into(), redacted: redacted.into(), ignored: vec![] };
             assert_eq!(ServerUrl::parse(engine, text), Ok(expected));
         }
+    }
+
+    #[test]
+    fn hostaddr_replaces_the_host() {
+        let url = ServerUrl::parse(Engine::Postgres, "me@db/x?hostaddr=192.0.2.1").unwrap();
+        assert_eq!((url.for_driver.as_str(), url.ignored), ("me@db/x?host=192.0.2.1", vec![]));
     }
 
     #[test]
