@@ -98,7 +98,17 @@ impl MailServer {
 /// Parses a bare address whose characters need no quoting in a header.
 fn mailbox(text: &str) -> Result<lettre::Address, &'static str> {
     let is_plain = text.chars().all(|c| c.is_ascii_graphic() && !"\"(),:;<>[]\\".contains(c));
-    text.parse().ok().filter(|_| is_plain).ok_or("give a bare address in ASCII, such as ops@example.org")
+    text.rsplit_once('@')
+        .filter(|(user, domain)| is_plain && is_valid_address(user, domain))
+        .map(|(user, domain)| lettre::Address::new_dangerous(user, domain))
+        .ok_or("give a bare address in ASCII, such as ops@example.org")
+}
+
+/// Like lettre's check, but allows any punctuation where a domain may have a hyphen. Internal domains can have
+/// underscores, and stored targets with such a domain must keep working.
+fn is_valid_address(user: &str, domain: &str) -> bool {
+    let host_name = domain.replace(|c: char| c.is_ascii_punctuation() && c != '.', "-");
+    lettre::Address::new(user, host_name).is_ok()
 }
 
 /// Returns a subject as it is if that is safe, and otherwise as encoded words (RFC 2047).
@@ -119,6 +129,18 @@ fn encode_subject(subject: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_domain_may_have_an_underscore_inside_a_label() {
+        for address in ["ops@example.org", "ops@my_site.example", "on+call@localhost"] {
+            assert_eq!(mailbox(address).unwrap().to_string(), address);
+        }
+        for address in
+            ["ops", "ops@", "@a", "a@b@c", "ops@_site", "ops@a..b", "ops@a>b", "ops@a\r\nb", "ops@ü"]
+        {
+            assert!(mailbox(address).is_err(), "{address}");
+        }
+    }
 
     #[test]
     fn a_subject_is_encoded_in_whole_characters_if_it_must_be() {
