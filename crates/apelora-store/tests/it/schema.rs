@@ -450,7 +450,7 @@ on_engines!(
 
         fs::write(&file, wrong).unwrap();
         let refused = concurrent_pings().await.unwrap_err();
-        assert!(format!("{refused:?}").contains("certificate"), "{refused:?}");
+        assert!(format!("{refused:?}").contains("UnknownIssuer"), "{refused:?}");
 
         fs::write(&file, right).unwrap();
         concurrent_pings().await.unwrap();
