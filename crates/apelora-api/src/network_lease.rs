@@ -23,7 +23,7 @@ pub struct NetworkLease {
     /// Why a failure now would not be proven by its lease. Null if it is armed.
     ///
     /// One of `not_asked`, `not_in_roster`, `barred`, `outlived_bar`, `agent_just_silent`, `agent_silent`, `closed`,
-    /// `roster_changing`, `older_program`, `dry_run`, `power_locked`, `peers_locked`, `nothing_to_restart`, `bypassed`,
+    /// `roster_changing`, `dry_run`, `power_locked`, `peers_locked`, `nothing_to_restart`, `bypassed`,
     /// `hindered`, `too_few_peers`, `roster_outdated` and `arming`.
     #[schema(value_type = Option<String>)]
     pub unarmed: Option<OpenEnum<Unarmed>>,

@@ -291,8 +291,7 @@ impl Situation<'_> {
                 .then_some(ReasonCode::HardwareMismatch);
             let distrusted = self.facts.distrusted.then_some(ReasonCode::Distrusted);
             let dry_run = self.dry_run.then_some(ReasonCode::DryRun);
-            let unknown = self.facts.unknown_proof.then_some(ReasonCode::UnknownProof);
-            let first = mismatch.into_iter().chain(distrusted).chain(unknown).chain(dry_run);
+            let first = mismatch.into_iter().chain(distrusted).chain(dry_run);
             first.chain(self.verdict.findings.iter().filter_map(|finding| finding.refusal))
         };
         let failed_check = self.check.and_then(|check| check.reason.as_ref()?.known());

@@ -151,9 +151,6 @@ pub struct MemberFacts {
     /// Whether the member may run instances, and there is no recent reading of the targets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub targets_unread: bool,
-    /// Whether the member has a proof of a kind that the worker does not know.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub unknown_proof: bool,
     /// How much longer its switch port may be late after an outage of the whole network.
     #[serde(default, skip_serializing_if = "Option::is_none", rename = "late_left_ms", with = "ms::option")]
     pub port_left: Option<Duration>,
@@ -240,7 +237,6 @@ impl MemberFacts {
             hardware_unread: false,
             stranded: false,
             targets_unread: false,
-            unknown_proof: false,
             port_left: None,
             network_lease: None,
         }

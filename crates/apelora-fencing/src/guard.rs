@@ -297,8 +297,7 @@ fn mapping(input: &GuardInput<'_>) -> GuardResult {
 }
 
 fn proof(input: &GuardInput<'_>) -> GuardResult {
-    let unknown = input.member.unknown_proof.then_some(ReasonCode::UnknownProof);
-    (input.member.proof.map(ProofKind::refusal).or(unknown), MeasuredValue::Flag)
+    (input.member.proof.map(ProofKind::refusal), MeasuredValue::Flag)
 }
 
 fn power_lock(input: &GuardInput<'_>) -> GuardResult {

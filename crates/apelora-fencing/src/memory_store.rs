@@ -172,7 +172,6 @@ impl MemoryStore {
         }
         let row = self.members.entry(member.clone()).or_default();
         let recovery_started = row.valid_proof().is_some_and(|p| p.recovery_started);
-        row.unknown_proof = None;
         row.proof = Some(StoredProof {
             kind: ProofKind::Person,
             incarnation,
@@ -375,7 +374,7 @@ impl MemoryStore {
             let row = self.members.entry(member.clone()).or_default();
             // The new incarnation invalidates a valid proof.
             let mut start = |row: &mut StoredMember, action| {
-                if row.valid_proof().is_some() || row.has_unknown_proof() {
+                if row.valid_proof().is_some() {
                     audit_rows.push(audit(action, member, None));
                 }
                 row.start_incarnation(now);
@@ -444,13 +443,9 @@ impl MemoryStore {
         else {
             return false;
         };
-        if row.has_unknown_proof() {
-            return false;
-        }
         if row.valid_proof().is_none() {
             row.proof =
                 Some(StoredProof { kind, incarnation, at: now, recovery_started: false, seen_alive: false });
-            row.unknown_proof = None;
         }
         if kind.rules().includes_off_reading {
             row.boot = row.boot.after(BootSign::ReadsOff, now);

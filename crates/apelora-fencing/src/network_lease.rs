@@ -14,8 +14,6 @@ use crate::{MemberName, ReasonCode};
 /// What a pass knows about the network lease while it is switched on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NetworkLeaseInput {
-    /// Whether all workers and servers know the proof `cut-off`.
-    pub is_known_to_all: bool,
     /// From `Recovery::cut_off_plans`. A member is missing while it has no plan.
     pub plans: BTreeMap<MemberName, CutOffPlan>,
 }
@@ -48,8 +46,6 @@ pub enum ValveGap {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BarFacts {
-    /// Whether all workers and servers know the proof `cut-off`.
-    pub is_known_to_all: bool,
     /// Whether this leader has no recent reports of the agents, as in its first pass.
     pub is_unasked: bool,
     /// The boot to which a majority has just reported timed promises.
@@ -79,19 +75,14 @@ pub struct BarFacts {
 
 impl BarFacts {
     /// Why a bar that has been sent gives no proof, although the promises have run out.
-    pub const fn objection_to_proof(&self) -> Option<ReasonCode> {
-        match self {
-            Self { is_known_to_all: false, .. } => Some(ReasonCode::OlderProgram),
-            Self { has_outlived_lease: true, .. } => Some(ReasonCode::OutlivedLease),
-            _ => None,
-        }
+    pub fn objection_to_proof(&self) -> Option<ReasonCode> {
+        self.has_outlived_lease.then_some(ReasonCode::OutlivedLease)
     }
 
     /// Why the network lease cannot prove the member cut off, whatever the guards say.
     pub fn refusal(&self, loop_guard: Duration) -> Option<ReasonCode> {
         let conditions = [
             (self.is_dry_run, ReasonCode::DryRun),
-            (!self.is_known_to_all, ReasonCode::OlderProgram),
             (
                 self.has_outlived_lease && (self.is_barred || self.armed_boot.is_some()),
                 ReasonCode::OutlivedLease,
@@ -135,8 +126,6 @@ pub enum Unarmed {
     Closed,
     /// The roster is being changed.
     RosterChanging,
-    /// A worker or a server does not know the proof.
-    OlderProgram,
     /// Apelora is disabled, or in a dry run.
     DryRun,
     /// It has a power lock, or `disable_power_off`.

@@ -72,7 +72,6 @@ reasons! {
     Booting, "booting", Guard;
     PersonConfirmed, "person_confirmed", Guard;
     AlreadyFenced, "already_fenced", Guard;
-    UnknownProof, "unknown_proof", Guard;
     PowerLocked, "held", Guard;
     PowerOffDisabled, "disable_power_off", Guard;
     NeverOnline, "never_online", Guard;
@@ -83,7 +82,6 @@ reasons! {
     NothingToRestart, "nothing_to_restart", Guard;
     TargetsUnread, "targets_unread", Guard;
     IncusHealingOn, "incus_healing_on", Guard;
-    OlderProgram, "older_program", Guard;
     NotArmed, "not_armed", Guard;
     OutlivedLease, "outlived_lease", Guard;
 

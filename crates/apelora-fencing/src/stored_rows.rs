@@ -295,10 +295,6 @@ pub struct MemberColumns<P> {
     pub last_online: Option<Duration>,
     /// The latest proof that was not withdrawn. It may belong to an earlier incarnation.
     pub proof: P,
-    /// The incarnation of the latest proof, if a newer version has stored one of a kind that this one does not know.
-    ///
-    /// `proof` is empty then.
-    pub unknown_proof: Option<Incarnation>,
     /// Whether the member's node has a power lock other than its shutdown lock.
     pub power_locked: bool,
     /// When the member took a power lock because it was shutting down; `None` if it has no such lock.
@@ -333,10 +329,6 @@ pub struct MemberColumns<P> {
 }
 
 impl<P> MemberColumns<P> {
-    /// Whether a proof of an unknown kind stands. It proves nothing, and only a person may replace it.
-    pub fn has_unknown_proof(&self) -> bool {
-        self.unknown_proof.is_some_and(|proven| is_proof_valid(proven, self.incarnation, self.online))
-    }
 
     /// Whether the member's node has a power lock of any kind.
     pub const fn is_locked(&self) -> bool {

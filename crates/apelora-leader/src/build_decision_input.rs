@@ -113,7 +113,6 @@ fn member_facts(
         own_host: inputs.settings.own_host.as_ref() == Some(name),
         ever_online: row.is_some_and(|r| r.incarnation.0 > 0),
         proof: row.and_then(MemberRow::valid_proof).map(|p| p.kind),
-        unknown_proof: row.is_some_and(MemberRow::has_unknown_proof),
         power_locked: row.is_some_and(|r| r.is_kept_on(inputs.boot_time)),
         under_work: row.is_some_and(|r| r.power_locked && r.shutdown_lock.is_none())
             && !tracked.is_some_and(|t| t.has_failed_unlocked || t.has_announced_shutdown()),

@@ -55,10 +55,6 @@ pub struct HostReport {
     pub lacks_shutdown_unit: bool,
     /// Whether it is to run a worker, and is still being set up for that.
     pub is_preparing: bool,
-    /// Whether its program knows the proof `cut-off`, and installs the roster of the network lease.
-    pub knows_cut_off: bool,
-    /// Whether its agent follows a change of its name. An older one would take that for its removal.
-    pub knows_renames: bool,
     /// The addresses that the network lease could use.
     pub addresses: Vec<HostAddress>,
     /// The name that its operating system has.

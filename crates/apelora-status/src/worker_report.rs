@@ -1,6 +1,6 @@
 //! What each worker stores about itself, whether or not it leads.
 //!
-//! The reports show who would lead after a failure. Only `knows_cut_off` affects a decision. Fields may be added.
+//! The reports show who would lead after a failure. They affect no decision.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -45,8 +45,6 @@ pub struct WorkerReport {
     pub is_database_donor: bool,
     /// Whether the operator has named `database` (`APELORA_DATABASE_RUNS_ON`).
     pub is_database_attested: bool,
-    /// Whether the worker knows the proof `cut-off`.
-    pub knows_cut_off: bool,
     /// The members whose agents of the network lease answer the worker; `None` if it has no roster that is in use.
     pub agents: Option<Vec<MemberName>>,
     /// The backups and certificates of its host.

@@ -22,7 +22,7 @@ impl Situation<'_> {
     ///
     /// `left` is the rest of the grace period.
     pub(super) fn describe_bar(&self, silent: &str, left: Duration) -> Option<Condition> {
-        let bar = self.facts.network_lease.filter(|_| !self.dry_run && !self.facts.unknown_proof)?;
+        let bar = self.facts.network_lease.filter(|_| !self.dry_run)?;
         if bar.is_barred && !bar.has_outlived_lease {
             let sentence =
                 "being fenced (network lease): its boot is barred, and its network lease is running out";

@@ -214,7 +214,6 @@ fn an_armed_member_whose_bmc_fails_says_that_its_lease_protects_it() {
     case.check =
         Some(CheckStatus { age_ms: 0, reason: Some("bmc_unreachable".into()), detail: String::new() });
     let bar = apelora_fencing::network_lease::BarFacts {
-        is_known_to_all: true,
         restarts: true,
         ..Default::default()
     };
@@ -242,7 +241,6 @@ fn nobody_is_told_to_switch_on_a_member_that_is_only_cut_off() {
 fn a_leader_that_has_not_asked_the_agents_does_not_call_a_member_unarmed() {
     let mut case = MemberCase::new("Offline");
     let bar = apelora_fencing::network_lease::BarFacts {
-        is_known_to_all: true,
         restarts: true,
         ..Default::default()
     };
@@ -565,7 +563,6 @@ fn the_grace_period_is_said_to_have_begun_again_only_while_it_lasts() {
     let mut case = MemberCase { heartbeat: Some(secs(240)), ..MemberCase::new("Offline") };
     case.facts().mapped = false;
     case.facts().network_lease = Some(apelora_fencing::network_lease::BarFacts {
-        is_known_to_all: true,
         restarts: true,
         armed_boot: Some(1),
         ..Default::default()

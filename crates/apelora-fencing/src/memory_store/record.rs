@@ -127,8 +127,7 @@ impl MemoryStore {
         let proven = kind.is_some();
         if outcome == RecordOutcome::Success && !proven {
             outcome = if closing.sent { RecordOutcome::Failed } else { RecordOutcome::Refused };
-            let is_kept = self.members.get(&record.member).is_some_and(StoredMember::has_unknown_proof);
-            reason = if is_kept { ReasonCode::UnknownProof } else { ReasonCode::BackOnline };
+            reason = ReasonCode::BackOnline;
         }
         if let Some(row) = self.open_record_mut(epoch, closing.record) {
             row.status = match (outcome, reason) {

@@ -86,7 +86,6 @@ impl StoredMember {
                 recovery_started: p.recovery_started,
                 seen_alive: p.seen_alive,
             }),
-            unknown_proof: self.unknown_proof,
             power_locked: self.power_locked,
             shutdown_lock: self.shutdown_lock.map(|at| now.saturating_sub(at)),
             has_hold: self.has_hold,
@@ -150,7 +149,6 @@ impl StoredMember {
             Way::Bar => (false, row.boot == Boot::Awaited),
         };
         let flags = [
-            (self.has_unknown_proof(), ReasonCode::UnknownProof),
             (incarnation == Incarnation(0), ReasonCode::NeverOnline),
             (row.is_kept_on(boot_time), ReasonCode::PowerLocked),
             (self.disable_power_off, ReasonCode::PowerOffDisabled),

@@ -222,7 +222,6 @@ impl Supervisor {
             _ if round.is_some_and(|round| self.may_be_predecessor(round, member)) => {
                 Err(Unarmed::AgentSilent)
             }
-            _ if !input.is_known_to_all => Err(Unarmed::OlderProgram),
             None => return None,
             Some(CutOffPlan::Restarts) => Ok(()),
             Some(CutOffPlan::Bypassed) => Err(Unarmed::Bypassed),

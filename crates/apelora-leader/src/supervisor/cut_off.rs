@@ -56,7 +56,6 @@ impl Supervisor {
             let grace_left =
                 boot_age.map(|age| (self.limits.fence_after + BOOT_AGE_TOLERANCE).saturating_sub(age));
             facts.network_lease = Some(BarFacts {
-                is_known_to_all: input.is_known_to_all,
                 armed_boot: if let Standing::Armed(boot) = standing { Some(boot) } else { None },
                 is_barred: standing.is_barred(),
                 has_outlived_lease: view.is_none_or(|view| self.has_outlived_lease(now, view, name)),
@@ -106,7 +105,6 @@ impl Supervisor {
                 facts.ever_online
                     && !row.online
                     && !row.is_proven_off()
-                    && !row.has_unknown_proof()
                     && !is_booting
             };
             if let Some(row) = stored.members.get(name).filter(is_open)

@@ -135,8 +135,7 @@ impl Supervisor {
 
     /// Whether a member's return rests on a stale list alone. A proof ends even then, because the list may be right.
     fn is_return_unconfirmed(&self, member: &MemberName, row: &MemberRow) -> bool {
-        let has_proof = row.valid_proof().is_some() || row.has_unknown_proof();
-        !row.online && !has_proof && self.tracker.is_unconfirmed(member)
+        !row.online && row.valid_proof().is_none() && self.tracker.is_unconfirmed(member)
     }
 
     /// Returns the observation to store, if any, for a member that was not Online and still is not.
@@ -152,8 +151,7 @@ impl Supervisor {
         // The cluster does not show that an evacuated member is back. Only the member itself can.
         let proof_age = row
             .valid_proof()
-            .map(|proof| proof.age)
-            .or(row.has_unknown_proof().then(|| self.limits.pass_gap()));
+            .map(|proof| proof.age);
         let is_back = |age: Duration| {
             let life = self.tracker.members.get(&listed.name).and_then(|tracked| tracked.life);
             life.is_some_and(|(sign, at)| sign == SignOfLife::ReachesDatabase && at > read_at.earlier(age))
@@ -171,8 +169,7 @@ impl Supervisor {
             {
                 Some(ObservedMember::Unwatched(heartbeat))
             }
-            // A leader that knows the proof would take an unchanged heartbeat for a sign that it still holds.
-            (None, Some(_)) if !row.has_unknown_proof() => Some(ObservedMember::Away(heartbeat)),
+            (None, Some(_)) => Some(ObservedMember::Away(heartbeat)),
             _ => None,
         }
     }
@@ -338,14 +335,13 @@ impl Supervisor {
     ///
     /// Booting members are skipped: they have power again, although their leases still look dead.
     fn queue_storage_lease_proofs(&mut self, pass: &Pass, stored: &StoredState) {
-        let is_open = |row: &MemberRow| !row.is_proven_off() && !row.has_unknown_proof();
         // Drops proofs that are stored by now, and those of an earlier incarnation.
         self.writes.pending.proofs.retain(|member, proof| {
-            stored.members.get(member).is_some_and(|r| r.incarnation == proof.incarnation && is_open(r))
+            stored.members.get(member).is_some_and(|r| r.incarnation == proof.incarnation && !r.is_proven_off())
         });
         let Ok(view) = &pass.view else { return };
         for listed in view.members().iter().filter(|l| l.status == ListedStatus::Offline) {
-            let Some(row) = stored.members.get(&listed.name).filter(|r| r.incarnation.0 > 0 && is_open(r))
+            let Some(row) = stored.members.get(&listed.name).filter(|r| r.incarnation.0 > 0 && !r.is_proven_off())
             else {
                 continue;
             };
@@ -520,7 +516,7 @@ fn is_stored(state: &ObservedMember, row: &MemberRow) -> bool {
         ObservedMember::Unwatched(heartbeat) => *heartbeat,
         ObservedMember::Online(_) | ObservedMember::Away(_) => return false,
     };
-    !row.online && !row.is_proven_off() && !row.has_unknown_proof() && row.heartbeat == heartbeat
+    !row.online && !row.is_proven_off() && row.heartbeat == heartbeat
 }
 
 fn guard_values(world: &World, offline_for: Option<Duration>) -> GuardValues {

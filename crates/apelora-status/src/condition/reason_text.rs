@@ -13,9 +13,6 @@ pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> 
         R::NotAMember => "the cluster does not list it",
         R::NotMinority => "half or more of the members are offline, so this side may be the isolated one",
         R::PoweredOffRecently => "it was sent a power-off a few minutes ago, which has not been confirmed",
-        R::UnknownProof => {
-            "its stored proof is from a newer version of Apelora, and the leading worker does not know that kind"
-        }
         R::NotMapped => "the BMC map does not name it",
         R::MappingInvalid => "the BMC map is invalid, so nothing is powered off",
         R::LabNotAllowed => "its entry in the BMC map is for a lab, which the worker's settings do not allow",
@@ -72,7 +69,6 @@ pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> 
         R::NeverOff => "the power-off was sent, and its BMC still does not read Off",
         R::CameBackOn => "it was off, and something powered it on again",
         R::ReadbackTimeout => "the power-off was sent, and its BMC has been unreachable since",
-        R::OlderProgram => "a worker or a server is too old for the network lease",
         R::NotArmed => "its network lease is not armed",
         R::OutlivedLease => "it was still running after the last known renewal of its network lease",
         R::BarUnconfirmed => "too few members have confirmed that its network lease has ended",
@@ -111,7 +107,6 @@ pub const CHECK_SERVER: &str = "Check the server";
 pub const fn inspection_hint(reason: ReasonCode) -> &'static str {
     match reason {
         ReasonCode::NotMinority | ReasonCode::FailureDomain => "Check network and power first",
-        ReasonCode::UnknownProof => "Upgrade the worker, or check the server",
         _ if reason.is_refused_login() => {
             "Correct the account (`apelora bmc check` tests it), or check the server"
         }

@@ -43,7 +43,6 @@ impl UnarmedText for Unarmed {
             Self::AgentSilent => "its agent does not answer",
             Self::Closed => "it has no lease, so its instances are isolated",
             Self::RosterChanging => "the roster is being changed",
-            Self::OlderProgram => "a worker or a server is too old for the network lease",
             Self::DryRun => "it is released, because Apelora is in a dry run",
             Self::PowerLocked => "it is released, because it must not be powered off",
             Self::PeersLocked => {
@@ -67,7 +66,6 @@ impl UnarmedText for Unarmed {
             Self::AgentSilent => "see `systemctl status apelora-lease` there, and open the agents' UDP port",
             Self::Closed => "look at the agents and at their UDP port",
             Self::RosterChanging => "if that was interrupted, run `apelora network-lease enable` again",
-            Self::OlderProgram => "upgrade and restart it",
             Self::TooFewPeers => "if those servers run, look at their agents and at the agents' UDP port",
             _ => return None,
         })

@@ -114,9 +114,6 @@ reason_texts! {
     AlreadyFenced,
         "The member is already fenced for this failure.",
         "`apelora member show MEMBER` says which of its instances fail over, or what they are waiting for.";
-    UnknownProof,
-        "A newer version of Apelora has stored a kind of proof for this member that the worker does not know.",
-        "Upgrade this worker, or let a newer one lead. If the server is off: `apelora member confirm-off MEMBER`.";
     PowerLocked,
         "This member's node has a power lock (a maintenance entry that prevents a power-off, but not the restarts after another proof).",
         "Release the entry if the server may be powered off. The lock of a clean shutdown ends by itself, or with `apelora member end-boot MEMBER --reason TEXT`.";
@@ -147,9 +144,6 @@ reason_texts! {
     IncusHealingOn,
         "The cluster's own healing is enabled or cannot be read; it restarts instances without a proof.",
         "Run `incus config set cluster.healing_threshold=0` (LXD: `lxc`), and let the worker's certificate read the server's configuration. Only if it must stay restricted, attest that healing is off with APELORA_INCUS_HEALING_OFF=1.";
-    OlderProgram,
-        "A worker or a server does not know the proof cut-off, so the network lease is not used.",
-        "Upgrade all hosts and restart their services; `apelora host list` shows the versions.";
     NotArmed,
         "No lease quorum reports timed promises to this one, so its network lease proves nothing.",
         "`apelora network-lease show` says which agents answer. If the member is off, confirm it manually.";

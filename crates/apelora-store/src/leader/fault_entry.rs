@@ -46,7 +46,7 @@ pub(super) enum FaultEntryTask {
         /// The incarnation in which the member was proven off.
         incarnation: Incarnation,
         /// The kind of proof that the member is off.
-        kind: OpenEnum<ProofKind>,
+        kind: ProofKind,
     },
     /// Release the `fault` entry identified by `reference`, if it is still active.
     Release {

@@ -146,18 +146,13 @@ async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<MemberMap, D
 fn attach_proofs(members: &mut MemberMap, proofs: Vec<StoredProofRow>) -> Result<(), DbError> {
     for proof in proofs {
         if let Some(member) = members.get_mut(&proof.member) {
-            match proof.kind.known() {
-                Some(kind) => {
-                    member.model.proof = Some(memory_store::StoredProof {
-                        kind,
-                        incarnation: proof.incarnation,
-                        at: proof.at.as_duration(),
-                        recovery_started: proof.recovery_started,
-                        seen_alive: proof.was_seen_alive()?,
-                    });
-                }
-                None => member.model.unknown_proof = Some(proof.incarnation),
-            }
+            member.model.proof = Some(memory_store::StoredProof {
+                kind: proof.kind,
+                incarnation: proof.incarnation,
+                at: proof.at.as_duration(),
+                recovery_started: proof.recovery_started,
+                seen_alive: proof.was_seen_alive()?,
+            });
             member.proof = Some(proof);
         }
     }

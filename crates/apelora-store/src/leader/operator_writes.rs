@@ -318,7 +318,7 @@ impl RetryableWrite for StoreConfirmation<'_> {
             let task = FaultEntryTask::Assert {
                 reference,
                 incarnation: *incarnation,
-                kind: apelora_status::OpenEnum::Known(ProofKind::Person),
+                kind: ProofKind::Person,
             };
             let stamp = Stamp { change: row_id(stamp, "node"), ..stamp.clone() };
             entry = Some(PlannedFaultEntry::plan(&mut tx, name, &before, &task, stamp).await?);

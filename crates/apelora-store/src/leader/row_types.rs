@@ -115,7 +115,7 @@ pub struct ProofDetails {
     /// The incarnation of the member for which the proof is valid.
     pub incarnation: Incarnation,
     /// The kind of proof.
-    pub kind: OpenEnum<ProofKind>,
+    pub kind: ProofKind,
     /// The fence record that led to the proof.
     pub record: Option<RecordId>,
     /// The evidence, as the text of a JSON object.

@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use apelora_fencing::ids::HolderId;
-use apelora_sharing::Role;
 use apelora_status::worker_report::{REPORT_LIFETIME, WorkerReport};
 use futures_util::future::BoxFuture;
 use sea_query::{Expr, ExprTrait, OnConflict, Order, Query};
@@ -155,20 +154,6 @@ impl Store {
         })
     }
 
-    /// Whether all workers and servers know the proof `cut-off`.
-    ///
-    /// Running workers say so themselves. A server does not, so the report of each host that runs one counts, however
-    /// old it is: the host that has just died is the one to be proven. A host that was admitted and has never reported
-    /// runs no server yet. Hosts that share no configuration are unknown.
-    pub fn is_cut_off_known(&self) -> BoxFuture<'_, Result<bool, StoreError>> {
-        Box::pin(async move {
-            let workers = self.worker_reports().await?;
-            let shared = self.shared_configuration().await?.unwrap_or_default();
-            let mut hosts = shared.head.hosts.iter().filter(|(_, host)| host.role == Role::Worker);
-            Ok(workers.iter().all(|(_, report)| report.knows_cut_off)
-                && hosts.all(|(name, _)| shared.reports.get(name).is_none_or(|it| it.report.knows_cut_off)))
-        })
-    }
 
     /// Reads the reports of the workers that still run. Leaves out those that this version cannot read.
     pub fn worker_reports(&self) -> BoxFuture<'_, Result<Vec<(HolderId, WorkerReport)>, StoreError>> {

@@ -184,7 +184,6 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         let columns = |member: &StoredMember| StoredMember {
             shutdown_lock: None,
             proof: None,
-            unknown_proof: None,
             ..member.clone()
         };
         for (name, new) in &self.model.members {
@@ -205,7 +204,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
             let Some(old) = self.members.get(name) else { continue };
             let fault = &old.fault;
             match (&old.proof, &new.proof) {
-                (Some(old_proof), None) if new.unknown_proof.is_none() => {
+                (Some(old_proof), None) => {
                     proof::withdraw(self.tx, old_proof).await?;
                     if fault.state == Some(FaultState::Due) {
                         let progress = FaultProgress { state: None, ..fault.clone() };
@@ -239,7 +238,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
                         let task = FaultEntryTask::Assert {
                             reference: record.map_or(id, |record| record.0).to_string(),
                             incarnation: new_proof.incarnation,
-                            kind: OpenEnum::Known(new_proof.kind),
+                            kind: new_proof.kind,
                         };
                         self.fault_tasks.insert(name.clone(), task);
                     }

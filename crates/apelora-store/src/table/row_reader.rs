@@ -1,5 +1,7 @@
 //! Reads the cells of a row into typed fields.
 
+use std::str::FromStr;
+
 use apelora_maintenance::Scope;
 use time::PrimitiveDateTime;
 use uuid::Uuid;
@@ -104,8 +106,17 @@ impl RowReader {
         Ok(Some(uuid))
     }
 
-    /// Reads a scope. An unknown scope counts as `system`, so that entries written by a newer Apelora stay
-    /// protected.
+    /// Reads the name of an enum's variant.
+    pub(crate) fn name<T: FromStr>(&mut self) -> Result<T, DbError> {
+        self.opt_name()?.ok_or_else(|| self.corrupt("a text is null"))
+    }
+
+    pub(crate) fn opt_name<T: FromStr>(&mut self) -> Result<Option<T>, DbError> {
+        let text = self.opt_text();
+        text.map(|text| text.parse().map_err(|_| self.corrupt(&format!("'{text}' is not known")))).transpose()
+    }
+
+    /// Reads a scope. An unknown scope counts as `system`, so that its entry stays protected.
     pub(crate) fn scope(&mut self) -> Result<Scope, DbError> {
         let name = self.text()?;
         Ok(name.parse().unwrap_or_else(|_| {

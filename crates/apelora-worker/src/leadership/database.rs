@@ -57,8 +57,6 @@ pub(crate) trait DatabaseReader: Send + Sync {
     ) -> ReadFuture<'a, BTreeSet<MemberName>>;
     /// Reads the switch that `apelora enable` and `disable` set.
     fn enabled(&self) -> ReadFuture<'_, Option<bool>>;
-    /// Reads whether all workers and servers know the proof `cut-off`.
-    fn is_cut_off_known(&self) -> ReadFuture<'_, bool>;
     /// Asks the database server where it runs.
     fn site(&self) -> ReadFuture<'_, DatabaseSite>;
     /// Asks a Galera node for its component; `None` for other databases.
@@ -187,9 +185,6 @@ impl DatabaseReader for StoreDatabase {
         async move { self.store.lease().await.map(|lease| lease.enabled).map_err(|e| e.to_string()) }.boxed()
     }
 
-    fn is_cut_off_known(&self) -> ReadFuture<'_, bool> {
-        async move { self.store.is_cut_off_known().await.map_err(|e| e.to_string()) }.boxed()
-    }
 
     fn site(&self) -> ReadFuture<'_, DatabaseSite> {
         async move { self.store.database_site().await.map_err(|e| e.to_string()) }.boxed()

@@ -22,7 +22,6 @@ use tracing::{debug, error};
 use super::bmc_session::SessionHandle;
 use super::context::WorkerContext;
 use super::database::LeaderLease;
-use super::lease_reading::KnownToAll;
 use super::lease_renewal::{self, LoopProgress};
 use super::messages::{LoopMessage, LoopSender};
 use super::node_keeper::NodeKeeper;
@@ -75,7 +74,6 @@ pub(super) struct LeaderLoop {
     pub(super) is_sending: bool,
     /// The latest roster that could be read; `None` while the network lease is off.
     pub(super) roster: Option<Arc<Roster>>,
-    known_to_all: KnownToAll,
     pub(super) pass_task: Option<AbortHandle>,
     /// When the state machine wants to be woken.
     pub(super) wake_at: Option<BootTime>,
@@ -156,7 +154,6 @@ impl LeaderLoop {
             permit: None,
             is_sending: false,
             roster: None,
-            known_to_all: KnownToAll::default(),
             pass_task: None,
             wake_at: None,
             renew_now,
@@ -366,16 +363,13 @@ impl LeaderLoop {
             reading.pass.stranded = self.recovery.stranded_members(&self.supervisor, view);
         }
         // Members may be armed although the roster cannot be read, so that never counts as off.
-        let (was_off, is_unreadable) = (self.roster.is_none(), reading.network_lease.roster.is_err());
-        if let Ok(roster) = reading.network_lease.roster {
+        let (was_off, is_unreadable) = (self.roster.is_none(), reading.roster.is_err());
+        if let Ok(roster) = reading.roster {
             self.roster = roster.map(Arc::new);
         }
         let is_switched_on = was_off && self.roster.is_some();
-        let is_known_to_all =
-            self.known_to_all.update(self.context.clock.boot(), reading.network_lease.is_known_to_all);
         let view = reading.pass.view.as_ref();
         reading.pass.network_lease = (self.roster.is_some() || is_unreadable).then(|| NetworkLeaseInput {
-            is_known_to_all,
             plans: view.map(|view| self.recovery.cut_off_plans(&self.supervisor, view)).unwrap_or_default(),
         });
         self.handle_event(Event::Pass(Box::new(reading.pass)));

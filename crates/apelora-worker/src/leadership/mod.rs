@@ -17,7 +17,6 @@ mod database;
 mod effects;
 mod election;
 mod leader_loop;
-mod lease_reading;
 mod lease_renewal;
 mod member_reports;
 mod messages;
@@ -40,7 +39,7 @@ pub(crate) use context::WorkerContext;
 pub use context::{IdSource, WallClock};
 pub(crate) use database::{StoreDatabase, timed_commit, timed_read, timed_write};
 pub(crate) use election::run;
-pub(crate) use lease_reading::active_roster;
+pub(crate) use pass::active_roster;
 #[cfg(test)]
 pub(crate) use member_reports::ReportRequest;
 pub(crate) use messages::LoopMessage;

@@ -7,12 +7,12 @@ use std::time::Duration;
 use apelora_explain::status_builder::PassNotes;
 use apelora_fencing::ids::RecordId;
 use apelora_fencing::{MemberName, Ticket};
+use apelora_lease::{Phase, Roster};
 use apelora_leader::event::Pass;
 use tokio::time::{Instant, timeout};
 
 use super::cluster::read_cluster;
 use super::context::WorkerContext;
-use super::lease_reading::{LeaseReading, read_lease};
 use super::member_reports::ReportRequest;
 use super::messages::{LoopMessage, LoopSender};
 use crate::bmc_map::LoadedMap;
@@ -32,7 +32,8 @@ pub(crate) struct PassReading {
     /// Why the database could not be read.
     pub(crate) database_problem: Option<String>,
     pub(crate) notes: PassNotes,
-    pub(crate) network_lease: LeaseReading,
+    /// From [`active_roster`].
+    pub(crate) roster: Result<Option<Roster>, String>,
     /// The member that this worker runs on, if it runs on one.
     pub(crate) own_host: Option<MemberName>,
 }
@@ -54,8 +55,8 @@ pub(super) async fn read_pass(
     };
     let deadline = Instant::now() + LEASES_TIMEOUT;
     let storage_leases = context.storage_leases.read(&*context.clock, deadline).await.readings;
-    let (stored, network_lease) =
-        tokio::join!(timeout(DATABASE_TIMEOUT, context.database.persisted()), read_lease(&context));
+    let (stored, roster) =
+        tokio::join!(timeout(DATABASE_TIMEOUT, context.database.persisted()), active_roster(&context));
     let (stored, database_problem) = match stored {
         Ok(Ok(stored)) => (Some(stored), None),
         Ok(Err(problem)) => (None, Some(problem)),
@@ -91,6 +92,12 @@ pub(super) async fn read_pass(
         fresh_id,
     };
     let notes = PassNotes { map_problem, map_warnings, power_locks, product: seen.product };
-    let reading = PassReading { pass, database_problem, notes, network_lease, own_host: seen.own_host };
+    let reading = PassReading { pass, database_problem, notes, roster, own_host: seen.own_host };
     leader_loop.send(LoopMessage::PassRead(Box::new(reading)));
+}
+
+/// Reads the roster. Returns `None` while the network lease is off.
+pub(crate) async fn active_roster(context: &WorkerContext) -> Result<Option<Roster>, String> {
+    let Some(agents) = &context.config.agents else { return Ok(None) };
+    Ok(agents.roster().await?.filter(|roster| roster.phase != Phase::Off))
 }

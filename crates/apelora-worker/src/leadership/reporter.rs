@@ -141,7 +141,7 @@ impl Reporter {
             context.notices.send(Notice::StoreUnreadable { problem: problem.clone() });
         }
         self.report_map(context, reading);
-        self.report_roster(context, reading.network_lease.roster.as_ref().err());
+        self.report_roster(context, reading.roster.as_ref().err());
         self.status.record_pass(pass, reading.notes.clone());
     }
 

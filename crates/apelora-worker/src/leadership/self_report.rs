@@ -17,7 +17,7 @@ use tracing::{debug, info, warn};
 use super::cluster::{is_own_address, read_cluster};
 use super::context::WorkerContext;
 use super::database::timed_read;
-use super::lease_reading::active_roster;
+use super::pass::active_roster;
 
 /// The value of `APELORA_DATABASE_RUNS_ON` for a database that no member's failure ends.
 const NO_HOST: &str = "none";
@@ -141,7 +141,6 @@ async fn report(
         database_copies: site.copies,
         is_database_donor: site.is_donor,
         is_database_attested: config.database_runs_on.is_some(),
-        knows_cut_off: true,
         agents: answering_agents(context).await,
     };
     timed_read(DATABASE_TIMEOUT, context.database.report(holder, Some(&report))).await

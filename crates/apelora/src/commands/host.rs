@@ -145,18 +145,8 @@ fn check_rename(
             Some(_) => {}
         }
     }
-    for (name, report) in
-        agents.ask_all::<HostReport>(agents.joined.workers().chain(host), Request::Refresh)?
-    {
-        match report {
-            Err(cause) if name == old => return refuse(format!("{old} must run for this, but {cause}")),
-            Ok(report) if !report.knows_renames => {
-                return refuse(format!(
-                    "the agent on {name} is too old; upgrade that host, and restart apelora-agent there"
-                ));
-            }
-            _ => {}
-        }
+    if let Some(Err(cause)) = agents.ask_all::<HostReport>(host, Request::Refresh)?.remove(old) {
+        return refuse(format!("{old} must run for this, but {cause}"));
     }
     Ok(())
 }

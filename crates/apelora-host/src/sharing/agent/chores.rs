@@ -141,8 +141,6 @@ impl Agent {
             lacks_shutdown_unit: programs::property("apelora-shutdown", "ActiveState") == "inactive"
                 && has_booted(),
             is_preparing: is_unfinished,
-            knows_cut_off: true,
-            knows_renames: true,
             system_name: crate::system::host_name(),
             addresses: apelora_lease_agent::usable_addresses()
                 .iter()

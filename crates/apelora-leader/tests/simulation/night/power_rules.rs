@@ -26,7 +26,6 @@ mod no_restart;
 mod planned_work;
 mod rare_chains;
 mod takeover;
-mod unknown_proof;
 mod unread;
 mod unseen_boot;
 mod waits;

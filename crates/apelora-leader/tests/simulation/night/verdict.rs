@@ -116,7 +116,6 @@ impl Night {
             bmcs: with_bmc.map(|n| self.site.servers[n].name.clone()).collect(),
             database_copies: 1,
             dry_run: self.is_dry_run || self.store.enabled == Some(false),
-            knows_cut_off: true,
             agents: self.answering_agents(w),
             ..WorkerReport::default()
         }

@@ -213,32 +213,3 @@ on_every_engine!(
         }
     }
 );
-
-on_every_engine!(
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn the_proof_is_known_if_all_running_workers_and_all_hosts_with_a_server_have_said_so(
-        lab: SharedLab,
-    ) {
-        let store = lab.store().await;
-        let is_known = async || store.is_cut_off_known().await.unwrap();
-        let worker = |knows_cut_off| WorkerReport { knows_cut_off, ..WorkerReport::default() };
-        store.set_worker_report(holder(), Some(&worker(true))).await.unwrap();
-        assert!(is_known().await);
-        store.set_worker_report(holder(), Some(&worker(false))).await.unwrap();
-        assert!(!is_known().await, "an older worker runs");
-        store.shift_clock(REPORT_LIFETIME * 2);
-        assert!(is_known().await, "it has ended");
-
-        let hosts = [("a", Role::Worker), ("b", Role::Member)];
-        let hosts = hosts.map(|(name, role)| (name.to_owned(), ListedHost { role, is_member: true }));
-        let head = Head { number: 1, digest: "first".into(), hosts: hosts.into(), ..Head::default() };
-        assert!(store.swap_head(None, &head, &[], &system(), &stamp()).await.unwrap());
-        assert!(is_known().await, "a was admitted, and has not joined");
-        for knows_cut_off in [false, true] {
-            store.set_host_report("a", &HostReport { knows_cut_off, ..HostReport::default() }).await.unwrap();
-            assert_eq!(is_known().await, knows_cut_off);
-            store.shift_clock(REPORT_LIFETIME * 2);
-            assert_eq!(is_known().await, knows_cut_off, "a has died");
-        }
-    }
-);

@@ -378,48 +378,6 @@ on_every_engine!(
     }
 );
 
-on_every_engine!(
-    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-    async fn a_proof_of_an_unknown_kind_proves_nothing_and_stays(lab: SharedLab) {
-        let store = lab.store().await;
-        let leader = lead(&store).await;
-        for member in ["a", "b", "c"] {
-            fail_member(&leader, member).await;
-            commit(&leader, watched(member, 1)).await;
-        }
-        lab.sql("UPDATE apelora_proof SET kind = 'from-the-future', evidence = '[]' WHERE member <> 'c'")
-            .await;
-        let proven = || async {
-            let members = store.stored_members().await.unwrap();
-            members.iter().map(|it| (it.row.is_proven_off(), it.row.has_unknown_proof())).collect::<Vec<_>>()
-        };
-        assert_eq!(proven().await, [(false, true), (false, true), (true, false)]);
-
-        for write in [watched("a", 1), lease_dead("a", 1)] {
-            assert_eq!(commit(&leader, write).await.result, Ok(Committed::Proof(false)));
-        }
-        let refused = leader.commit(Write::Intent(intent("a", 1, record_id()))).await.result;
-        assert_eq!(refused, Err(CommitError::Refused(ReasonCode::UnknownProof)));
-        commit(&leader, away("a")).await;
-        let proofs =
-            |member: &str| ProofQuery { member: Some(member.into()), limit: 10, ..ProofQuery::default() };
-        let kept = store.proofs(&proofs("a")).await.unwrap();
-        assert_eq!((kept.len(), kept[0].kind.as_str(), &kept[0].voided), (1, "from-the-future", &None));
-        assert_eq!(proven().await[0], (false, true));
-
-        store.confirm_off(&confirmation("a", 1), &stamp()).await.unwrap();
-        commit(&leader, online("b")).await;
-        assert_eq!(proven().await, [(true, false), (false, false), (true, false)]);
-        let returned = &trail(&store, "b").await[0];
-        assert_eq!(
-            (returned.action.as_str(), &evidence(returned)["kind"]),
-            ("cluster.member.returned", &"from-the-future".into())
-        );
-        commit(&leader, away("b")).await;
-        commit(&leader, watched("b", 2)).await;
-        assert_eq!(proven().await[1], (true, false));
-    }
-);
 
 on_every_engine!(
     #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

@@ -89,8 +89,6 @@ pub(crate) struct FakeDatabase {
     /// The members that the leader last wanted nodes for. Such a request never ends if `hang_nodes` is set.
     pub(crate) node_requests: Mutex<BTreeSet<MemberName>>,
     pub(crate) hang_nodes: Mutex<bool>,
-    /// Whether a worker or a server does not know the proof `cut-off`.
-    pub(crate) has_older_program: Mutex<bool>,
     pub(crate) renewals: AtomicU64,
     /// How many seconds the database's clock is ahead of the test's clock.
     pub(crate) ahead_secs: AtomicU64,
@@ -112,7 +110,6 @@ impl FakeDatabase {
             in_maintenance: Mutex::default(),
             node_requests: Mutex::default(),
             hang_nodes: Mutex::default(),
-            has_older_program: Mutex::default(),
             renewals: AtomicU64::new(0),
             ahead_secs: AtomicU64::new(0),
             clock,
@@ -169,9 +166,6 @@ impl DatabaseReader for Arc<FakeDatabase> {
         async move { Ok(self.store.lock().unwrap().enabled) }.boxed()
     }
 
-    fn is_cut_off_known(&self) -> ReadFuture<'_, bool> {
-        async move { self.answer().await.map(|()| !*self.has_older_program.lock().unwrap()) }.boxed()
-    }
 
     fn site(&self) -> ReadFuture<'_, apelora_store::DatabaseSite> {
         async move { Ok(apelora_store::DatabaseSite { host: None, copies: 1, is_donor: false }) }.boxed()

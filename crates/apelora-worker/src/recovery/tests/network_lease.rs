@@ -207,18 +207,6 @@ async fn the_next_leader_finishes_a_bar_and_calls_it_no_power_off() {
     assert_eq!(kinds_of(&mut second, &wanted), ["bar_adopted", "bar_ended", "fenced"]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn an_older_program_releases_the_members_and_no_bar_is_sent() {
-    let it = LeaseLab::new(&[container("web")], false).await;
-    let mut worker = it.start_and_arm().await;
-    *it.lab.harness.database.has_older_program.lock().unwrap() = true;
-    wait_secs(30).await;
-    let lease = it.lab.harness.status().members[2].network_lease.clone().unwrap();
-    assert_eq!((lease.is_released, lease.unarmed), (true, Some(OpenEnum::Known(Unarmed::OlderProgram))));
-    it.lab.cluster.cut_off("s3").unwrap();
-    wait_secs(180).await;
-    assert_eq!((it.proof(), kinds_of(&mut worker, &STEPS)), (None, vec![]));
-}
 
 #[tokio::test(start_paused = true)]
 async fn a_broken_roster_is_reported_once_and_one_that_is_off_counts_as_none() {

@@ -234,17 +234,16 @@ impl<'a> Run<'a> {
         Agents::new(&self.files, &self.joined)
     }
 
-    /// Refuses unless every host runs, and knows the proof.
+    /// Refuses unless every host runs.
     fn check_hosts(&self) -> Result<(), CommandError> {
         let reports =
             self.agents()?.ask_all::<HostReport>(self.joined.version.roster().hosts, Request::Refresh)?;
-        let faults = reports.into_iter().filter_map(|(name, report)| match report {
-            Ok(report) if report.knows_cut_off => None,
-            Ok(_) => Some(format!("{name} runs an Apelora that does not know the proof cut-off: upgrade it")),
-            Err(cause) => Some(format!(
+        let faults = reports.into_iter().filter_map(|(name, report)| {
+            let cause = report.err()?;
+            Some(format!(
                 "{name} must run for this, but {cause}. Bring it back, or take it out with `incus cluster remove` and \
                  `apelora host remove`"
-            )),
+            ))
         });
         match Vec::from_iter(faults) {
             faults if faults.is_empty() => Ok(()),

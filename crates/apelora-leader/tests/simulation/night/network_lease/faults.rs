@@ -33,8 +33,6 @@ pub(crate) enum LeaseFault {
     NetworkDown(u64),
     /// The server loses its power, and requests to its BMC time out.
     DarkAndMute,
-    /// A worker or a server does not know the proof.
-    OlderProgram(u64),
     /// A person makes a roster of all servers.
     NewRoster,
     /// A person makes a roster without the server, if enough others are left.
@@ -66,7 +64,7 @@ impl LeaseFault {
     pub(super) fn random(rng: &mut Rng) -> Self {
         let duration = if rng.once_in(2) { rng.range(1_000..70_000) } else { rng.range(30_000..400_000) };
         match rng.range(0..21) {
-            0 | 1 => Self::Killed(duration),
+            0 | 1 | 14 => Self::Killed(duration),
             2 => Self::Killed(NEVER),
             3 => Self::AllKilled(duration),
             4 | 5 => Self::Frozen(duration),
@@ -77,7 +75,6 @@ impl LeaseFault {
             10 => Self::AllPortsBlocked(duration),
             11 => Self::Deaf(duration),
             12 | 13 => Self::NetworkDown(duration),
-            14 => Self::OlderProgram(duration),
             15 | 16 => Self::NewRoster,
             17 => Self::LeavesRoster,
             18 => Self::SwitchedOff,
@@ -130,7 +127,6 @@ impl NetworkLease {
                 let faults = [Fault::SlowBmc(BMC_TIMEOUT), Fault::PowerLoss { with_bmc: true }];
                 return faults.map(|fault| (now, ScriptEvent::Fault(fault, n))).into();
             }
-            LeaseFault::OlderProgram(duration) => self.older_until = now + duration,
             LeaseFault::NewRoster => self.begin_change(night, all.collect(), true),
             LeaseFault::SwitchedOn => self.begin_change(night, all.collect(), false),
             LeaseFault::LeavesRoster if all.len() > 3 => {

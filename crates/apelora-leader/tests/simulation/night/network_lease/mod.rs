@@ -62,8 +62,6 @@ pub(crate) struct NetworkLease {
     pub(crate) has_second_network: bool,
     /// The servers whose agents answer at another address, but not at the one that Incus lists.
     pub(crate) answers_elsewhere: Vec<usize>,
-    /// The time until which a worker or a server does not know the proof.
-    older_until: u64,
     /// How long every round takes, if that is fixed.
     pub(crate) round_time: Option<u64>,
 }
@@ -91,7 +89,6 @@ impl Night {
             late: Vec::new(),
             has_second_network: rng.once_in(2),
             answers_elsewhere: Vec::new(),
-            older_until: 0,
             round_time: None,
             rng,
         }));
@@ -112,10 +109,10 @@ impl Night {
 
     /// What worker `w` tells its supervisor about the lease in a pass.
     pub(super) fn lease_input(&self, w: usize, view: Option<&ClusterView>) -> Option<NetworkLeaseInput> {
-        let lease = self.network_lease.as_ref().filter(|it| it.worker_files[w].phase != Phase::Off)?;
+        self.network_lease.as_ref().filter(|it| it.worker_files[w].phase != Phase::Off)?;
         let (recovery, supervisor) = (&self.workers[w].recovery, self.workers[w].supervisor.as_ref()?);
         let plans = view.map(|view| recovery.cut_off_plans(supervisor, view)).unwrap_or_default();
-        Some(NetworkLeaseInput { is_known_to_all: self.now >= lease.older_until, plans })
+        Some(NetworkLeaseInput { plans })
     }
 
     /// What the leader says about the lease of server `n`.

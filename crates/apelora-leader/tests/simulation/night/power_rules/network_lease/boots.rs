@@ -246,7 +246,7 @@ fn the_bar_of_an_earlier_boot_does_not_end_a_later_proof() {
 #[test]
 fn the_decision_itself_refuses_a_bar_for_ten_minutes_after_one_of_an_earlier_boot() {
     let armed =
-        BarFacts { is_known_to_all: true, armed_boot: Some(2), restarts: true, ..BarFacts::default() };
+        BarFacts { armed_boot: Some(2), restarts: true, ..BarFacts::default() };
     for (age, refusal) in [(599_999, Some(ReasonCode::PoweredOffRecently)), (600_000, None)] {
         let facts = BarFacts { earlier_send: Some(super::ms(age)), ..armed };
         assert_eq!(facts.refusal(Limits::PRODUCTION.loop_guard), refusal);

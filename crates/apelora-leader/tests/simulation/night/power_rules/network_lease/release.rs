@@ -31,7 +31,6 @@ fn a_server_that_must_not_or_need_not_be_cut_off_is_released() {
         (Unarmed::DryRun, 12, |it| it.fault(Fault::Disable(END))),
         (Unarmed::PowerLocked, 12, |it| it.fault(Fault::Lock(END))),
         (Unarmed::PowerLocked, 12, |it| it.fault(Fault::DisablePowerOff)),
-        (Unarmed::OlderProgram, 12, |it| it.lease_fault(LeaseFault::OlderProgram(END))),
         (Unarmed::NothingToRestart, 80, |it| it.own_instances(|instance| instance.shared_storage = false)),
         (Unarmed::NothingToRestart, 80, |it| it.fault(Fault::Instances(InstanceFault::NoTargets(END)))),
         (Unarmed::Bypassed, 80, |it| {
@@ -83,28 +82,7 @@ fn a_release_that_the_agent_has_not_confirmed_is_not_reported() {
     });
 }
 
-#[test]
-fn nothing_is_barred_while_an_older_program_runs() {
-    play_armed(no_bmc, |it| {
-        it.fault(Fault::PowerLoss { with_bmc: true });
-        it.lease_fault(LeaseFault::OlderProgram(150_000));
-        it.during(149, |it| it.bars() == 0);
-        assert!(it.needs_person() && it.has_reason(ReasonCode::OlderProgram), "{:?}", it.condition());
-        it.within(60, Incident::is_recovered);
-    });
-}
 
-#[test]
-fn a_bar_gives_no_proof_while_an_older_program_runs() {
-    play_armed(no_bmc, |it| {
-        it.set_second_network(true);
-        it.fault(Fault::Partition(Partition::Cluster));
-        it.step_until(RESTARTED_IN, |it| it.bars() == 1);
-        it.lease_fault(LeaseFault::OlderProgram(100_000));
-        it.during(100, |it| it.valid_proof().is_none());
-        it.within(60, Incident::acts_elsewhere);
-    });
-}
 
 #[test]
 fn a_new_roster_closes_no_valve_and_protects_as_the_old_one_did() {
