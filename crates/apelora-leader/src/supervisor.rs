@@ -28,7 +28,6 @@ use apelora_fencing::bmc_map::{MapEntry, MapState, Provider};
 use apelora_fencing::cluster_view::{ClusterView, Healing, MemberReport};
 use apelora_fencing::decide::Decision;
 use apelora_fencing::decision_input::World;
-use apelora_fencing::dry_run::OwnMode;
 use apelora_fencing::storage_lease::{LeaseConfig, LeaseWatch};
 use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::{BootTime, Epoch, HolderId, Limits, MemberName, RecordId, Ticket, Way};
@@ -62,8 +61,6 @@ pub struct SupervisorSettings {
     pub allow_lab: bool,
     /// `--dry-run`: make decisions and write audit rows, but never commit a permit or send a power-off.
     pub dry_run: bool,
-    /// Whether to do the same until somebody has used `apelora enable` or `disable` (`APELORA_DRY_RUN`).
-    pub dry_run_setting: bool,
     /// The configuration of the storage leases (`APELORA_SANLOCK_HOSTS`).
     pub storage_leases: LeaseConfig,
     /// Whether to tell sanlock that a switched-off member is dead (`APELORA_SANLOCK_TAKEOVER`).
@@ -201,8 +198,9 @@ impl Supervisor {
         self.is_dry_run_with(self.latest.as_ref().and_then(|latest| latest.stored.enabled))
     }
 
+    /// `enabled` is the switch, which enables HA until somebody sets it.
     pub(crate) fn is_dry_run_with(&self, enabled: Option<bool>) -> bool {
-        OwnMode::new(self.settings.dry_run, self.settings.dry_run_setting).is_dry_run(enabled)
+        self.settings.dry_run || enabled == Some(false)
     }
 
     /// The decision of the latest pass.

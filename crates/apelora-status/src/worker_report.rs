@@ -24,8 +24,8 @@ pub struct WorkerReport {
     pub instance: Option<String>,
     /// Whether the worker was in a dry run when it reported.
     pub dry_run: bool,
-    /// What the worker was started with; `None` if it is too old to follow `apelora enable` and `disable`.
-    pub own_mode: Option<apelora_fencing::dry_run::OwnMode>,
+    /// Whether it runs with the flag `--dry-run`, which `apelora enable` does not override.
+    pub never_acts: bool,
     /// Whether the worker competes for the leader lease.
     pub competes: bool,
     /// Whether the worker gets the member lists that the guards ask for, and can open a new connection.
@@ -34,8 +34,8 @@ pub struct WorkerReport {
     pub refuses_certificate: bool,
     /// The members for which the worker has an entry in its BMC map, and that entry's passwords.
     pub bmcs: Vec<MemberName>,
-    /// The [digest](apelora_fencing::bmc_map::MapEntry::digest) of each entry of its BMC map; `None` from an older worker.
-    pub bmc_entries: Option<BTreeMap<MemberName, String>>,
+    /// The [digest](apelora_fencing::bmc_map::MapEntry::digest) of each entry of its BMC map.
+    pub bmc_entries: BTreeMap<MemberName, String>,
     /// The host of the database server that the worker is connected to.
     pub database: Host,
     /// How many Galera servers have the data. It is 1 for any other database.
@@ -52,11 +52,6 @@ pub struct WorkerReport {
 }
 
 impl WorkerReport {
-    /// Whether the worker is in a dry run once it has read that the switch is `enabled`.
-    pub fn is_dry_run(&self, enabled: Option<bool>) -> bool {
-        self.own_mode.map_or(self.dry_run, |mode| mode.is_dry_run(enabled))
-    }
-
     /// The name of its host among Apelora's hosts.
     pub fn host_name(&self) -> &str {
         self.host.member.as_ref().map_or(&self.host.name, MemberName::as_str)

@@ -66,7 +66,7 @@ fn about_server(
         MemberState::Silent
             if server.is_evacuated() && server.is_locked && condition.needs_person && !down.is_empty() =>
         {
-            (Level::Down, format!("{name}: {}.", condition.brief.as_deref().unwrap_or("unreachable")))
+            (Level::Down, format!("{name}: {}.", condition.brief))
         }
         _ if server.is_locked_after_failure()
             && (!down.is_empty() || server.instances().iter().any(may_be_down)) =>
@@ -168,7 +168,7 @@ fn about_proven_off(
     let needs_person = condition.needs_person || awaits_repair || !(has_down || is_back);
     let is_dry_run = condition.reason.as_deref() == Some(ReasonCode::DryRun.as_str());
     let advice = if is_dry_run {
-        Some(match leading.worker.is_some_and(|worker| worker.is_dry_run(Some(true))) {
+        Some(match leading.worker.is_some_and(|worker| worker.never_acts) {
             true => "To restart them, end the dry run: start every worker without --dry-run.",
             false => "To restart them, end the dry run: `apelora enable`.",
         })
@@ -251,7 +251,7 @@ fn locked_and_booting(server: &Server<'_>, down: &Names, predicate: &str) -> Dra
 /// Advises the end of the lock only if a power-off or a bar may follow.
 fn remedy_under_lock(server: &Server<'_>) -> String {
     let usual = Code::LockedAndSilent.kind().remedy_for(server.name.as_str());
-    let failed_check = server.status.and_then(|status| status.check.as_ref()?.reason.as_ref()?.known());
+    let failed_check = server.status.and_then(|status| status.check.as_ref()?.reason);
     let obstacle = server.lacks_bmc().then_some(ReasonCode::NotMapped).or(failed_check);
     let Some(cause) = obstacle.and_then(persistent_reason_text) else { return usual };
     let confirm =

@@ -1,29 +1,26 @@
 //! A snapshot of the cluster: database rows and the leader's last report.
 //!
-//! The report comes from another process, which may have another version or may have stopped. The report
+//! The report comes from another process, which may have stopped. The report
 //! counts as current only while the leader's latest pass is recent. An older report is shown as the last
 //! known state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use apelora_api::{Leader, LeaderState, NetworkLease, OpenEnum, Unarmed};
+use apelora_api::{Leader, LeaderState, NetworkLease, Unarmed};
 use apelora_fencing::cluster_view::ListedStatus;
+use apelora_fencing::decision_input::{MemberFacts, World};
 use apelora_fencing::ids::{HolderId, MemberName};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::stored_rows::MemberRow;
-use apelora_status::document::{
-    DRY_RUN_SETTING, MappedStatus, MemberStatus, PassStatus, StatusDocument, ValueSource,
-};
+use apelora_status::document::{MappedStatus, MemberStatus, PassStatus, StatusDocument};
 use apelora_status::leader_rows::{LeaseState, StatusRow};
 use apelora_status::outage::OutageTracker;
 use apelora_status::time::format_duration;
 use apelora_status::worker_report::WorkerReport;
-use serde_json::Value;
 
 use crate::condition;
 use crate::facts::{CurrentPass, Facts, LeaderView, Server};
-use crate::world_view::{MemberView, WorldView};
 
 /// Maximum age of the leader's latest pass for its report to count as current.
 ///
@@ -31,9 +28,6 @@ use crate::world_view::{MemberView, WorldView};
 const PASS_AGE_MAX: Duration = Duration::from_secs(30);
 /// Maximum age of a report whose word on a release counts. A leader that works reports every 10 s, and at each change.
 const RELEASE_AGE_MAX: Duration = Duration::from_secs(15);
-
-/// The leader's status document, with a lenient view of its world.
-type Report = StatusDocument<WorldView>;
 
 /// The rows that a [`Snapshot`] is built from.
 #[derive(Clone, Debug)]
@@ -56,26 +50,29 @@ pub struct StoredCluster {
 #[derive(Debug)]
 pub struct Snapshot {
     stored: StoredCluster,
-    /// The leader's status report, or why it could not be parsed.
-    report: Option<serde_json::Result<Report>>,
+    /// The leader's status document, if this version has written it.
+    report: Option<StatusDocument>,
 }
 
 impl Snapshot {
-    /// Parses the status document. If that fails, [`Self::leader`] reports the error.
+    /// Parses the status document. That of another version is left out.
     pub fn new(mut stored: StoredCluster) -> Self {
         for (_, report) in &mut stored.workers {
             // A worker reports less often than it acts on the switch.
-            report.dry_run = report.is_dry_run(stored.lease.enabled);
+            report.dry_run = report.never_acts || stored.lease.enabled == Some(false);
         }
-        Self { report: stored.status.as_ref().map(|row| serde_json::from_str(&row.document)), stored }
+        let parse = |row: &StatusRow| serde_json::from_str::<StatusDocument>(&row.document).ok();
+        let report =
+            stored.status.as_ref().and_then(parse).filter(|report| report.version == apelora_status::VERSION);
+        Self { report, stored }
     }
 
-    /// Returns the leader's status document; `None` if there is none, or it cannot be parsed.
-    pub fn report(&self) -> Option<&Report> {
-        self.report.as_ref()?.as_ref().ok()
+    /// Returns the leader's status document; `None` if no worker of this version has published one.
+    pub const fn report(&self) -> Option<&StatusDocument> {
+        self.report.as_ref()
     }
 
-    fn pass(&self) -> Option<&PassStatus<WorldView>> {
+    fn pass(&self) -> Option<&PassStatus> {
         self.report()?.pass.as_ref()
     }
 
@@ -104,11 +101,9 @@ impl Snapshot {
         self.stored.has_majority && self.pass_age().is_some_and(|age| age <= PASS_AGE_MAX)
     }
 
-    /// Returns the input of the leader's latest decision, as JSON. Each call parses the document again.
-    pub fn world(&self) -> Option<Value> {
-        let report: StatusDocument<Value> =
-            serde_json::from_str(&self.stored.status.as_ref()?.document).ok()?;
-        Some(report.pass?.world)
+    /// Returns the input of the leader's latest decision.
+    pub fn world(&self) -> Option<&World> {
+        Some(&self.pass()?.world)
     }
 
     /// Returns the member's status in the cluster, as of the latest pass.
@@ -116,8 +111,8 @@ impl Snapshot {
         self.member_facts(member)?.status.clone()
     }
 
-    fn member_facts(&self, member: &MemberName) -> Option<&MemberView> {
-        self.pass()?.world.member(member)
+    fn member_facts(&self, member: &MemberName) -> Option<&MemberFacts> {
+        self.world()?.members.iter().find(|facts| facts.name == *member)
     }
 
     /// Returns the kind of the member's proof. One that has just ended counts while the report still relies on it.
@@ -133,7 +128,7 @@ impl Snapshot {
         let Some(lease) =
             self.verdict(member).and_then(|it| it.network_lease.as_ref()).map(NetworkLease::from)
         else {
-            // The leader may lack the roster, or be too old for it.
+            // The leader may lack the roster.
             return self
                 .stored
                 .workers
@@ -147,7 +142,7 @@ impl Snapshot {
         let is_fresh = |row: &StatusRow| row.epoch == self.stored.lease.epoch && row.age <= RELEASE_AGE_MAX;
         let was_locked = self.member_facts(member).is_some_and(|facts| facts.power_locked);
         let is_unlocked = was_locked && !self.member_row(member).is_some_and(MemberRow::is_locked);
-        let is_enabled_since = lease.unarmed == Some(OpenEnum::Known(Unarmed::DryRun))
+        let is_enabled_since = lease.unarmed == Some(Unarmed::DryRun)
             && self.leading_worker().is_some_and(|leader| !leader.dry_run);
         let holds = self.has_leader()
             && self.stored.status.as_ref().is_some_and(is_fresh)
@@ -183,15 +178,11 @@ impl Snapshot {
         self.stored.has_majority && self.stored.lease.expires_in.is_some()
     }
 
-    /// Whether this server cannot know if a worker watches: it is cut off, or cannot read the leader's report.
-    const fn is_in_doubt(&self) -> bool {
-        !self.stored.has_majority || (self.has_leader() && matches!(self.report, Some(Err(_))))
-    }
-
     /// Whether a worker can be expected to publish its first pass soon, after a leader has failed or at the start.
     fn is_taking_over(&self) -> bool {
-        let is_recent = self.pass_age().is_some_and(|age| age <= 2 * PASS_AGE_MAX);
-        (self.stored.status.is_none() && self.has_leader())
+        let age = if self.report.is_some() { self.pass_age() } else { self.report_age() };
+        let is_recent = age.is_some_and(|age| age <= 2 * PASS_AGE_MAX);
+        (self.report.is_none() && self.has_leader())
             || (is_recent && self.workers().any(|worker| worker.competes))
     }
 
@@ -224,7 +215,7 @@ impl Snapshot {
     pub fn leader(&self) -> Leader {
         let has_leader = self.has_leader();
         Leader {
-            state: OpenEnum::Known(self.leader_state()),
+            state: self.leader_state(),
             holder: self.stored.lease.holder.filter(|_| has_leader).map(|holder| holder.0.to_string()),
             epoch: has_leader.then_some(self.stored.lease.epoch.0),
             lease_expires_in_secs: self.stored.lease.expires_in.map(secs),
@@ -253,17 +244,13 @@ impl Snapshot {
         let Some((row, report)) = self.stored.status.as_ref().zip(self.report.as_ref()) else {
             return if has_leader {
                 format!("A worker has taken the lead (epoch {epoch}) and has not reported yet.")
+            } else if self.stored.status.is_some() {
+                let advice =
+                    if self.is_taking_over() { "" } else { " Start `apelora worker`, or check its log." };
+                format!("No worker of this version has led yet, so nothing is monitored.{advice}")
             } else {
                 "No worker has ever led: nothing is monitored. Holds need none; a cluster needs `apelora worker`.".to_owned()
             };
-        };
-        let report = match report {
-            Ok(report) => report,
-            Err(error) => {
-                return format!(
-                    "The report of the worker that leads cannot be read ({error}): run the same version of server and worker."
-                );
-            }
         };
         let worker = &report.worker;
         let Some(pass) = self.pass_age() else {
@@ -288,9 +275,7 @@ impl Snapshot {
             ),
         };
         if report.dry_run {
-            // A worker that lacks the setting has only the flag.
-            let setting = report.settings.iter().find(|setting| setting.name == DRY_RUN_SETTING);
-            sentence.push_str(match setting.is_none_or(|setting| setting.source == ValueSource::Flag) {
+            sentence.push_str(match self.leading_worker().is_some_and(|worker| worker.never_acts) {
                 true => " It runs with --dry-run and powers nothing off.",
                 false => " It is in a dry run and powers nothing off, until `apelora enable`.",
             });
@@ -340,7 +325,7 @@ impl Snapshot {
                 roster_problem: report.roster_problem.as_deref(),
                 product: report.product,
             }),
-            _ if self.is_in_doubt() => LeaderView::Unknown(self.leader().sentence),
+            _ if !self.stored.has_majority => LeaderView::Unknown(self.leader().sentence),
             _ if self.is_taking_over() => LeaderView::Changing(self.leader().sentence),
             _ => LeaderView::Stale(self.leader().sentence),
         }
@@ -361,7 +346,6 @@ impl Snapshot {
             double_run: row.and_then(|row| row.double_run.as_ref()),
             is_overdue: false,
             node: None,
-            former_node: None,
             is_in_maintenance: false,
         }
     }
@@ -391,11 +375,11 @@ mod tests {
     ///
     /// `pass` is the time from the leader's latest pass to that report, in milliseconds.
     fn snapshot(age: Duration, pass: Option<u64>, has_leader: bool, report_epoch: u64) -> Snapshot {
-        let world = json!({"members": [{"name": "s1", "status": "Online"}]});
-        let pass = pass.map(|age_ms| {
-            json!({"age_ms": age_ms, "responder": null, "second": null, "problem": null, "world": world})
-        });
+        let members = vec![MemberFacts::new("s1".into(), Some(ListedStatus::Online))];
+        let world = World { members, ..World::default() };
+        let pass = pass.map(|age_ms| json!({"age_ms": age_ms, "list_age_ms": age_ms, "world": world}));
         let text = json!({
+            "version": apelora_status::VERSION, "layout": apelora_status::layout::Layout::default(),
             "worker": "w1", "dry_run": false, "pass": pass, "in_progress": null, "members": [], "settings": [],
             "map": {"condition": "none", "sha256": null, "problem": null, "warnings": [], "members": []},
         });
@@ -484,17 +468,19 @@ mod tests {
         snapshot.stored.has_majority = false;
         let leader = snapshot.leader();
         assert!(!leader.current && !snapshot.has_leader());
-        assert_eq!(leader.state.known(), Some(LeaderState::Unknown));
+        assert_eq!(leader.state, LeaderState::Unknown);
         assert!(leader.sentence.contains("no quorum"), "{}", leader.sentence);
         assert!(leader.sentence.contains("is from 3 s ago"), "{}", leader.sentence);
     }
 
     #[test]
-    fn raw_world_keeps_unknown_fields() {
-        let mut snapshot = snapshot(Duration::ZERO, Some(0), true, 3);
-        let row = snapshot.stored.status.as_mut().unwrap();
-        row.document = row.document.replace(r#""status":"Online""#, r#""newer":[1]"#);
-        assert_eq!(snapshot.world(), Some(json!({"members": [{"name": "s1", "newer": [1]}]})));
+    fn a_document_of_another_version_is_not_current() {
+        let mut stored = snapshot(Duration::ZERO, Some(0), false, 3).stored;
+        let row = stored.status.as_mut().unwrap();
+        row.document = row.document.replace(apelora_status::VERSION, "0.0.1");
+        let snapshot = Snapshot::new(stored);
+        assert!(!snapshot.is_current() && snapshot.report().is_none());
+        assert!(snapshot.leader().sentence.starts_with("No worker of this version has led yet"));
     }
 
     #[test]

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::Limits;
-use apelora_fencing::dry_run::OwnMode;
 use apelora_fencing::limits::LimitError;
 use apelora_fencing::storage_lease::LeaseConfig;
 use apelora_http::{ClientIdentity, Endpoint, Trust};
@@ -60,8 +59,6 @@ pub struct WorkerConfig {
     pub agents: Option<Arc<dyn Agents>>,
     /// Whether to decide and audit without switching anything off (`--dry-run`).
     pub dry_run: bool,
-    /// Whether to do the same until somebody has used `apelora enable` or `disable` (`APELORA_DRY_RUN`).
-    pub dry_run_setting: bool,
     /// The settings in effect, to be shown in the status document. Secrets are listed by name only.
     pub effective_settings: Vec<SettingStatus>,
     /// Intervals that are not part of the fencing protocol.
@@ -191,10 +188,6 @@ impl ClusterAccess {
 }
 
 impl WorkerConfig {
-    pub(crate) const fn own_mode(&self) -> OwnMode {
-        OwnMode::new(self.dry_run, self.dry_run_setting)
-    }
-
     /// Returns the default configuration for a worker named `host`.
     #[must_use]
     pub fn new(host: impl Into<String>) -> Self {
@@ -216,7 +209,6 @@ impl WorkerConfig {
             starts_per_server: None,
             agents: None,
             dry_run: false,
-            dry_run_setting: false,
             effective_settings: Vec::new(),
             intervals: Intervals::default(),
             has_caught_up: None,

@@ -104,6 +104,11 @@ static SETTINGS: LazyLock<Vec<&'static SettingSpec>> = LazyLock::new(|| {
 /// # Errors
 /// Fails if there is none, and names the most similar one.
 pub fn setting(name: &str) -> Result<&'static SettingSpec, UsageError> {
+    if name == crate::upgrade::dry_run::NAME {
+        return Err(UsageError::new(
+            "the setting dry_run is gone; run `apelora disable` or `apelora enable` instead",
+        ));
+    }
     SETTINGS.iter().copied().find(|setting| setting.name == name).ok_or_else(|| {
         let similar = SETTINGS
             .iter()

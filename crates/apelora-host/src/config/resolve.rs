@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use apelora_status::OpenEnum;
 use apelora_status::document::{SettingStatus, ValueSource};
 use apelora_store::DatabaseUrl;
 use apelora_text::{Position, look_alike};
@@ -16,6 +15,7 @@ pub use spelling::{parse_duration, usual as usual_spelling};
 
 use super::error::UsageError;
 use super::setting::{BMC_SECRET_PREFIX, CONFIG_FILE_ENV, ENV_PREFIX, Exposure, SettingSpec};
+use crate::upgrade::dry_run;
 
 /// Maximum size of the configuration file in bytes.
 const FILE_MAX: u64 = 1 << 20;
@@ -49,6 +49,8 @@ pub struct RawValues {
     /// The path of the configuration file. It is empty if there is none.
     file: PathBuf,
     bmc_secrets: Vec<String>,
+    /// The name and source of the former setting `dry_run`, if it is still there.
+    pub(crate) dry_run: Option<String>,
     /// The places of the package's files.
     pub(crate) installation: Option<super::Installation>,
 }
@@ -101,6 +103,10 @@ impl RawValues {
                 }
                 continue;
             }
+            if name == dry_run::VARIABLE {
+                this.dry_run = Some(format!("{name} (environment)"));
+                continue;
+            }
             let setting = specs.iter().copied().find(|s| s.env() == name);
             if setting.is_none() && is_service_link(&name, environment) {
                 continue;
@@ -150,6 +156,10 @@ impl RawValues {
                      environment of `apelora worker`",
                     env_name(&key)
                 )));
+            }
+            if key == dry_run::NAME {
+                self.dry_run = Some(format!("{key} ({path_name})"));
+                continue;
             }
             if value.is_table() {
                 return Err(UsageError::new(format_args!(
@@ -231,7 +241,7 @@ impl RawValues {
         effective.extend(self.bmc_secrets.iter().map(|name| SettingStatus {
             name: name.clone(),
             value: HIDDEN.to_owned(),
-            source: OpenEnum::Known(ValueSource::Environment),
+            source: ValueSource::Environment,
         }));
         Provenance { explicit, effective, bmc_secrets: self.bmc_secrets }
     }
@@ -241,7 +251,7 @@ impl RawValues {
         SettingStatus {
             name: setting.env(),
             value: value.map_or_else(String::new, |value| display_value(setting, value)),
-            source: OpenEnum::Known(self.source(setting)),
+            source: self.source(setting),
         }
     }
 }

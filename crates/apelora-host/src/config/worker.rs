@@ -36,9 +36,6 @@ settings! {
         /// The member, or the instance as PROJECT/NAME, whose failure ends the database. `none` if it is outside
         /// the cluster or fails over by itself. By default, the database server is asked where it runs
         database_runs_on: Option<String> = Example("none"), "NAME", RawValues::optional;
-        /// If 1, the worker decides and audits, but powers nothing off and restarts nothing. Counts only until somebody
-        /// has run `apelora enable` or `apelora disable`. The flag --dry-run always counts
-        dry_run: bool = Default("0"), "0|1", RawValues::flag;
         /// If 1, a member is not powered off while its whole failure domain is Offline. Does not apply to domains with
         /// only one member
         failure_domain_rule: bool = Default("0"), "0|1", RawValues::flag;
@@ -146,6 +143,15 @@ pub struct WorkerOptions {
     pub storage_leases: StorageLeaseSettings,
     pub sanlock: SanlockSettings,
     pub log: LogSettings,
+    /// The name and source of the former setting `dry_run`, if it is still there.
+    dry_run: Option<String>,
+}
+
+impl WorkerOptions {
+    /// Fails while the former setting `dry_run` is there. Loading does not, so that a worker can wait for its removal.
+    pub fn check_dry_run(&self) -> Result<(), UsageError> {
+        self.dry_run.as_deref().map_or(Ok(()), |label| Err(crate::upgrade::dry_run::refusal(label)))
+    }
 }
 
 impl Configuration for WorkerOptions {
@@ -174,6 +180,7 @@ impl Configuration for WorkerOptions {
         let [fence_after, pass_interval, boot_time] =
             [worker.bmc_fence_after_secs, worker.pass_interval_secs, worker.bmc_boot_secs].map(Into::into);
         Ok(Self {
+            dry_run: values.dry_run.clone(),
             database: DatabaseSettings::build(values)?,
             worker,
             limits: Limits::configured(fence_after, pass_interval, boot_time)

@@ -216,7 +216,7 @@ fn stage_head(files: &Files, joined: &Joined) -> Result<Option<Staged>, CommandE
     (!is_current).then(|| files.stage(&path, text.as_bytes(), Readers::Services)).transpose()
 }
 
-/// Writes [`HEAD_FILE`] for a version that an older program has installed.
+/// Writes [`HEAD_FILE`] if it is missing or was changed.
 pub(super) fn renew_head(files: &Files) -> Result<(), CommandError> {
     let _lock = State(files).lock()?;
     Ok(stage_head(files, &State(files).required()?)?.map_or(Ok(()), Staged::commit)?)
@@ -260,6 +260,7 @@ pub fn readers_of(edits: &Edits, settings: &Settings, files: &Files) -> BTreeSet
         |key| READ_ONCE.iter().any(|it| file_key(&files.installation, settings, it).as_ref() == Some(key));
     let readers = [(SERVER, ServerOptions::settings()), (WORKER, WorkerOptions::settings())];
     let units = edits.keys().flat_map(|key| match key {
+        _ if crate::upgrade::dry_run::is_key(key) => vec![WORKER],
         Key::Setting(name) => readers
             .iter()
             .filter(|(_, all)| all.iter().any(|it| it.name == name))

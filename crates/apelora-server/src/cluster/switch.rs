@@ -48,40 +48,18 @@ async fn set(call: &AllowedRequest, enabled: bool) -> Result<Switch, ApiError> {
         warn!(user = ?operator.user, "HA is {}", if enabled { "enabled" } else { "disabled" });
     }
     let leader = lease.holder.filter(|_| lease.expires_in.is_some());
-    let contrary = workers.iter().filter(|(_, report)| report.is_dry_run(Some(enabled)) == enabled);
-    let not_following = contrary.map(|(holder, report)| describe(report, leader == Some(*holder), enabled));
-    let has_no_report = leader.is_some_and(|leader| workers.iter().all(|(holder, _)| *holder != leader));
-    let unknown = (has_no_report && !enabled).then(|| describe_unknown_leader(lease.host));
+    let contrary = workers.iter().filter(|(_, report)| enabled && report.never_acts);
+    let not_following = contrary.map(|(holder, report)| describe(report, leader == Some(*holder))).collect();
     let has_network_lease = workers.iter().any(|(_, report)| report.agents.is_some());
-    Ok(Switch { enabled, changed, not_following: not_following.chain(unknown).collect(), has_network_lease })
+    Ok(Switch { enabled, changed, not_following, has_network_lease })
 }
 
-/// Only a worker's report shows that it follows `disable`.
-fn describe_unknown_leader(worker: String) -> ContraryWorker {
-    let sentence = format!(
-        "Worker {worker} leads, and has not reported whether it knows `apelora disable`. It may still fence servers. \
-         Repeat the command; if this stays, upgrade that worker, or stop it."
-    );
-    ContraryWorker { worker, leads: true, cause: "no_report".to_owned(), sentence }
-}
-
-fn describe(report: &WorkerReport, leads: bool, enabled: bool) -> ContraryWorker {
+/// Describes a worker that `enable` does not reach.
+fn describe(report: &WorkerReport, leads: bool) -> ContraryWorker {
     let worker = report.host.name.clone();
     let when = if leads { "It leads, and" } else { "If it leads, it" };
-    let (cause, sentence) = match enabled {
-        true => (
-            "flag",
-            format!(
-                "Worker {worker} runs with --dry-run. {when} powers nothing off: start it without that flag."
-            ),
-        ),
-        false => (
-            "older_version",
-            format!(
-                "Worker {worker} is of an older version, which knows no `apelora disable`. {when} still fences \
-                 servers: upgrade it, or stop it."
-            ),
-        ),
-    };
-    ContraryWorker { worker, leads, cause: cause.to_owned(), sentence }
+    let sentence = format!(
+        "Worker {worker} runs with --dry-run. {when} powers nothing off: start it without that flag."
+    );
+    ContraryWorker { worker, leads, cause: "flag".to_owned(), sentence }
 }

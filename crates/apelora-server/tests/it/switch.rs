@@ -1,32 +1,22 @@
 //! Tests the routes that enable and disable protection.
 
 use apelora_fencing::HolderId;
-use apelora_fencing::dry_run::OwnMode;
 use apelora_status::worker_report::{Host, WorkerReport};
 use serde_json::{Value, json};
 
-use crate::fake_worker::{FakeWorker, WORKER};
 use crate::lab::{Lab, new_id};
 
 #[tokio::test]
 async fn the_answer_names_the_workers_that_do_the_opposite() {
     let lab = Lab::sqlite().await;
-    for (name, own_mode, dry_run) in [
-        ("live", Some(OwnMode::Act), false),
-        ("watching", Some(OwnMode::DryRun), true),
-        ("flag", Some(OwnMode::NeverAct), true),
-        ("old", None, false),
-        ("old-flag", None, true),
-    ] {
+    for (name, never_acts) in [("live", false), ("flag", true)] {
         let host = Host { name: name.to_owned(), member: None };
-        let report = WorkerReport { host, dry_run, own_mode, ..WorkerReport::default() };
+        let report = WorkerReport { host, never_acts, ..WorkerReport::default() };
         lab.store.set_worker_report(HolderId(new_id()), Some(&report)).await.unwrap();
     }
-    for (verb, changed, expected) in [
-        ("enable", true, &["flag: flag", "old-flag: flag"][..]),
-        ("disable", true, &["old: older_version"]),
-        ("disable", false, &["old: older_version"]),
-    ] {
+    for (verb, changed, expected) in
+        [("enable", true, &["flag: flag"][..]), ("disable", true, &[]), ("disable", false, &[])]
+    {
         let answer =
             lab.call("POST", &format!("/apelora/v1/{verb}"), Some(json!({}))).await.expect(200).json();
         assert_eq!((&answer["enabled"], &answer["changed"]), (&json!(verb == "enable"), &json!(changed)));
@@ -40,16 +30,4 @@ async fn the_answer_names_the_workers_that_do_the_opposite() {
         lab.call("POST", "/apelora/v1/enable", Some(body)).await.expect(400);
     }
     assert_eq!(lab.store.lease().await.unwrap().enabled, Some(false));
-}
-
-#[tokio::test]
-async fn a_leader_without_a_report_is_not_taken_to_follow_disable() {
-    let lab = Lab::sqlite().await;
-    let worker = FakeWorker::start(&lab.store).await;
-    let answer = lab.call("POST", "/apelora/v1/disable", Some(json!({}))).await.expect(200).json();
-    let named = &answer["not_following"][0];
-    assert_eq!(json!([named["worker"], named["leads"], named["cause"]]), json!([WORKER, true, "no_report"]));
-    worker.resign().await;
-    let answer = lab.call("POST", "/apelora/v1/disable", Some(json!({}))).await.expect(200).json();
-    assert_eq!(answer["not_following"], json!([]));
 }

@@ -1,6 +1,5 @@
 //! Tests the forms of the Settings page: protection, and the targets of messages.
 
-use apelora_fencing::dry_run::OwnMode;
 use apelora_status::worker_report::WorkerReport;
 use serde_json::json;
 
@@ -37,7 +36,7 @@ async fn the_page_shows_the_switch_before_the_leader_has_reported_again() {
     let worker = FakeWorker::start(&lab.store).await;
     worker.publish(&report(&[("s1", "Online")])).await;
     let holder = lab.store.lease().await.unwrap().holder.unwrap();
-    let own = WorkerReport { own_mode: Some(OwnMode::Act), ..WorkerReport::default() };
+    let own = WorkerReport::default();
     lab.store.set_worker_report(holder, Some(&own)).await.unwrap();
     for (action, badge) in [("disable", ">Dry run<"), ("enable", ">Enabled<")] {
         send(&lab, PAGE, &[("action", action), ("reason", "new switches")]).await.expect(303);

@@ -10,12 +10,11 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::operator_writes::row_id;
-use super::transaction::{LEASE, touch_lease, update};
+use super::transaction::{touch_lease, update_lease};
 use super::{OperatorWriteError, lease};
 use crate::Store;
 use crate::engine::{Conn, DbError};
 use crate::retry::{Abort, RetryableWrite};
-use crate::schema::LEASE_NAME;
 use crate::table::audit::{self, NewAuditRow};
 use crate::table::change_feed;
 
@@ -31,6 +30,17 @@ impl Store {
         stamp: &'a Stamp,
     ) -> BoxFuture<'a, Result<bool, OperatorWriteError>> {
         Box::pin(async move { Ok(self.transact(&mut SetSwitch { enabled, actor, reason, stamp }).await?) })
+    }
+
+    /// Disables protection, unless somebody has set the switch before. `reason` is audited.
+    pub fn disable_unless_set<'a>(
+        &'a self,
+        actor: &'a Authority,
+        reason: &'a str,
+        stamp: &'a Stamp,
+    ) -> BoxFuture<'a, Result<(), OperatorWriteError>> {
+        let mut write = DisableUnlessSet(SetSwitch { enabled: false, actor, reason: Some(reason), stamp });
+        Box::pin(async move { Ok(self.transact(&mut write).await?) })
     }
 }
 
@@ -73,7 +83,7 @@ impl SetSwitch<'_> {
         if before == Some(enabled) {
             return Ok(false);
         }
-        update(conn, LEASE, ("name", LEASE_NAME.into()), [("enabled", enabled.into())]).await?;
+        update_lease(conn, [("enabled", enabled.into())]).await?;
         let (action, summary) = match enabled {
             true => ("cluster.enabled", "HA enabled: failed servers are fenced."),
             false => ("cluster.disabled", "HA disabled: nothing is powered off or restarted."),
@@ -85,5 +95,29 @@ impl SetSwitch<'_> {
         };
         audit::insert_rows(conn, vec![row]).await?;
         Ok(true)
+    }
+}
+
+/// The transaction of [`Store::disable_unless_set`].
+struct DisableUnlessSet<'a>(SetSwitch<'a>);
+
+impl RetryableWrite for DisableUnlessSet<'_> {
+    type Locked = Option<bool>;
+    type Output = ();
+    type Refusal = ReasonCode;
+
+    fn change_id(&self) -> Uuid {
+        self.0.change_id()
+    }
+
+    async fn lock(&mut self, conn: &mut Conn) -> Result<Option<bool>, DbError> {
+        self.0.lock(conn).await
+    }
+
+    async fn write(&mut self, conn: &mut Conn, before: Option<bool>) -> Result<(), Abort<ReasonCode>> {
+        if before.is_none() {
+            self.0.write(conn, before).await?;
+        }
+        Ok(())
     }
 }

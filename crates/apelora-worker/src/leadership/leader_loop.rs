@@ -113,7 +113,6 @@ impl LeaderLoop {
             failure_domain_rule: config.failure_domain_rule,
             allow_lab: config.providers.allow_lab,
             dry_run: config.dry_run,
-            dry_run_setting: config.dry_run_setting,
             storage_leases: config.leases.clone(),
             take_over_locks: config.take_over_locks,
             starts_per_server: config.starts_per_server,

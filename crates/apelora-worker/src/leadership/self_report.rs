@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use apelora_fencing::bmc_map::MapState;
 use apelora_fencing::cluster_view::{Healing, NewConnection};
-use apelora_fencing::dry_run::OwnMode;
 use apelora_fencing::{HolderId, MemberName};
 use apelora_lease::Orders;
 use apelora_status::upkeep::{Certificate, Purpose};
@@ -56,7 +55,7 @@ pub(super) async fn run(
             if let Ok(read) = timed_read(DATABASE_TIMEOUT, context.database.enabled()).await
                 && std::mem::replace(&mut enabled, read) != read
             {
-                log_switch(context.config.own_mode(), enabled);
+                log_switch(context.config.dry_run, enabled);
             }
             // The election and the passes already tell operators that the database is away.
             if let Err(problem) = report(&context, holder, state, enabled).await {
@@ -73,22 +72,13 @@ pub(super) async fn run(
 }
 
 /// Says what a new value of the switch means for this worker.
-fn log_switch(mode: OwnMode, enabled: Option<bool>) {
-    match (enabled, mode) {
-        (Some(true), OwnMode::Act) => info!("HA is enabled"),
-        (Some(true), OwnMode::DryRun) => {
-            info!("HA is enabled: `apelora enable` overrides this worker's setting dry_run = 1");
-        }
-        (Some(true), OwnMode::NeverAct) => {
-            warn!("HA is enabled, but this worker runs with --dry-run and never acts");
-        }
-        (Some(false), OwnMode::Act) => warn!(
-            "HA is disabled: `apelora disable` overrides this worker's setting dry_run = 0, until `apelora enable`"
-        ),
-        (Some(false), _) => warn!("HA is disabled until `apelora enable`"),
-        (None, _) => {
-            warn!("the database has lost `apelora enable` and `disable`: the setting dry_run counts again");
-        }
+fn log_switch(never_acts: bool, enabled: Option<bool>) {
+    if enabled == Some(false) {
+        warn!("HA is disabled until `apelora enable`");
+    } else if never_acts {
+        warn!("HA is enabled, but this worker runs with --dry-run and never acts");
+    } else {
+        info!("HA is enabled");
     }
 }
 
@@ -110,7 +100,7 @@ async fn report(
     let access = context.bmcs.have_access(&entries.iter().map(|&(_, entry)| &**entry).collect::<Vec<_>>());
     let usable = entries.iter().zip(access).filter(|(_, has_access)| *has_access);
     let bmcs = usable.map(|(&(member, _), _)| member.clone()).collect();
-    let bmc_entries = Some(entries.iter().map(|&(member, entry)| (member.clone(), entry.digest())).collect());
+    let bmc_entries = entries.iter().map(|&(member, entry)| (member.clone(), entry.digest())).collect();
     let host = Host { name: config.host.clone(), member: state.own_host };
     let site = timed_read(DATABASE_TIMEOUT, context.database.site()).await?;
     let is_local =
@@ -130,8 +120,8 @@ async fn report(
         upkeep,
         host,
         instance: context.cluster.own_instance(),
-        dry_run: config.own_mode().is_dry_run(enabled),
-        own_mode: Some(config.own_mode()),
+        dry_run: config.dry_run || enabled == Some(false),
+        never_acts: config.dry_run,
         competes: state.competes,
         reads_cluster: has_lists && connection == NewConnection::Works,
         refuses_certificate: connection == NewConnection::Certificate,

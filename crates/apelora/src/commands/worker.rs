@@ -19,6 +19,7 @@ use super::server;
 use crate::cli::WorkerArgs;
 use crate::command_error::CommandError;
 use crate::config::{BmcSettings, EnvVars, Installation, Provenance, UsageError, WorkerOptions};
+use crate::upgrade::standby;
 use crate::{filesystem, logging, signals, system, systemd};
 
 /// How long an idle thread for blocking work is kept.
@@ -44,39 +45,36 @@ pub(super) fn run(args: WorkerArgs, environment: &EnvVars) -> Result<(), Command
         .thread_keep_alive(IDLE_THREAD_LIFETIME)
         .build()?;
     let result = runtime.block_on(async {
-        let stop = signals::shutdown_signal()?;
+        let mut stop = std::pin::pin!(signals::shutdown_signal()?);
+        let installation = Installation::new(environment);
+        tokio::select! {
+            () = standby::wait(&installation, &settings.database.database_url, None) => {}
+            () = &mut stop => return Ok(()),
+        }
+        settings.check_dry_run()?;
         log_warnings(&settings, &provenance).await;
         let store = connect(&settings).await?;
         let has_caught_up = Some(crate::sharing::gate::watch(
-            Installation::new(environment),
+            installation.clone(),
             store.clone(),
             apelora_sharing::Gate::for_worker(),
         ));
         let roster = settings.worker.network_lease_roster.clone();
-        let roster = roster
-            .unwrap_or_else(|| Installation::new(environment).file(crate::sharing::network_lease::FILE));
+        let roster = roster.unwrap_or_else(|| installation.file(crate::sharing::network_lease::FILE));
         let certificate = settings.incus.client_cert.clone().map(|path| (Purpose::Cluster, path));
         let config = WorkerConfig {
-            upkeep: Some(crate::local::upkeep::watch(Installation::new(environment), certificate)),
+            upkeep: Some(crate::local::upkeep::watch(installation, certificate)),
             has_caught_up,
             agents: Some(Arc::new(UdpAgents::new(roster))),
             ..worker_config(settings, providers, leases, args.dry_run, provenance)
         };
         let worker = bind(config, store.clone(), secrets, None).await?;
         tracing::info!("the worker's health and metrics are at {}", worker.url());
-        let stop = systemd::ready_until(stop);
-        let mut was_requested = false;
-        let stop = async {
-            stop.await;
-            was_requested = true;
-        };
-        worker.serve(stop).await;
+        let mut result =
+            Err(CommandError::Failed("the worker stopped because of an error; see its log".to_owned()));
+        worker.serve(systemd::ready_until(async { result = server::until_end(stop, &store).await })).await;
         server::close_store(&store).await;
-        if was_requested {
-            Ok(())
-        } else {
-            Err(CommandError::Failed("the worker stopped because of an error; see its log".to_owned()))
-        }
+        result
     });
     // A thread that reads from a hanging file system cannot be stopped. It must not keep the process alive.
     runtime.shutdown_background();
@@ -166,7 +164,6 @@ pub(super) fn worker_config(
         take_over_locks: settings.storage_leases.sanlock_takeover,
         starts_per_server: settings.worker.starts_per_server.map(|count| count as usize),
         dry_run,
-        dry_run_setting: settings.worker.dry_run,
         effective_settings: provenance.effective,
         ..WorkerConfig::new(settings.database.host.unwrap_or_else(system::host_name))
     }

@@ -13,8 +13,8 @@ async fn enable_deals_with_a_member_that_is_silent_already() {
     let lab = RecoveryHarness::new(&[plan("a", "s3")]).await;
     let _worker = lab.harness.start_with(|context| {
         context.cluster = lab.endpoints();
-        context.config.dry_run_setting = true;
     });
+    lab.harness.set_enabled(false);
     wait_secs(40).await;
     lab.cluster.crash("s3").unwrap();
     wait_secs(120).await;

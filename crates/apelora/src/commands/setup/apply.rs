@@ -7,10 +7,12 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use apelora_maintenance::Authority;
 use apelora_server::Role;
 use apelora_server::user_file::{self, PasswordHash};
 
 use apelora_sharing::Items;
+use apelora_store::DatabaseUrl;
 use apelora_worker::enrolment::Token;
 use serde::Deserialize;
 
@@ -18,6 +20,7 @@ use super::incus::Connection;
 use super::step::{MARIADB_PACKAGES, Step, list};
 use super::{plan, say, sharing};
 use crate::command_error::CommandError;
+use crate::commands::db::with_store;
 use crate::commands::network_lease::orphaned;
 use crate::config::{EnvVars, SavedAccount, SavedLogin};
 use crate::file_update::update_file;
@@ -26,7 +29,9 @@ use crate::local::host::{Host, Services, UNFINISHED, Unfinished};
 use crate::local::network;
 use crate::local::programs::{self, GALERA, MARIADB, SERVER, WORKER, command, run, systemctl};
 use crate::local::settings::{DATABASE_URL, NAMES, is_sqlite};
+use crate::sharing::root_login;
 use crate::sharing::state::State;
+use crate::system;
 
 pub(super) const GALERA_PORT: u16 = 4567;
 
@@ -125,6 +130,7 @@ impl Work<'_> {
                 files.change_settings(|settings| settings.set_variable(DATABASE_URL, Some(url)))
             }
             Step::CopyData(source) => self.copy_data(source),
+            Step::Disable => self.disable(),
             Step::StartServices => self.start_services(),
             Step::LogOut(_) => SavedLogin::path(self.environment)
                 .map_or(Ok(()), |path| fs::remove_file(&path).map_err(at(&path))),
@@ -200,12 +206,13 @@ impl Work<'_> {
             Schema { usable: true, .. } => Ok(()),
             Schema { found: 0, .. } => self.db(url, &["upgrade"], "").map(drop),
             _ => Err(CommandError::escaped(
-                "this version of Apelora cannot use the database's schema; `apelora db status` says what to do",
+                "the database belongs to another version of Apelora; `apelora db status` says what to do",
             )),
         }
     }
 
-    fn start_services(&self) -> Result<(), CommandError> {
+    /// Checks the settings, and makes the database ready for the services.
+    fn start_database(&self) -> Result<Host, CommandError> {
         let host = self.host()?;
         // Services that run are not stopped unless they can start again.
         check_settings(&host)?;
@@ -214,7 +221,25 @@ impl Work<'_> {
             programs::start(MARIADB)?;
             systemctl(&["enable", "--now", "apelora-galera-backup.timer", "apelora-galera-watchdog"])?;
         }
-        self.check_schema(&host.database_url())?;
+        self.check_schema(&host.database_url()).map(|()| host)
+    }
+
+    /// Disables HA, unless an operator has decided that, or another host's worker acts on this database.
+    fn disable(&self) -> Result<(), CommandError> {
+        let host = self.start_database()?;
+        let (actor, stamp) = (Authority::service(&root_login::user(&host.name)), system::stamp(&host.name));
+        with_store(Some(&self.files.server), DatabaseUrl::parse(&host.database_url())?, async |store| {
+            if store.worker_reports().await?.iter().all(|(_, worker)| worker.dry_run) {
+                let disabled =
+                    store.disable_unless_set(&actor, "A new installation starts in a dry run", &stamp);
+                disabled.await.map_err(CommandError::escaped)?;
+            }
+            Ok(())
+        })
+    }
+
+    fn start_services(&self) -> Result<(), CommandError> {
+        let host = self.start_database()?;
         systemctl(&["enable", SERVER, WORKER])?;
         [SERVER, WORKER].into_iter().try_for_each(programs::restart)?;
         State(self.files).set_finisher(None)?;

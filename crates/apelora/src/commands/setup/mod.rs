@@ -201,12 +201,7 @@ fn plan_shared_host(
     }
     let (cluster, mut plan) = plan_first_host(args, host, connection)?;
     // Whether the workers act is for all hosts to say, also if this one's is stopped.
-    for step in &mut plan.steps {
-        if let Step::Set(values) = step {
-            values.retain(|(name, _)| *name != "dry_run");
-        }
-    }
-    plan.steps.retain(|step| !matches!(step, Step::Set(values) if values.is_empty()));
+    plan.steps.retain(|step| !matches!(step, Step::Disable));
     plan.notes.splice(..0, plan::describe(&cluster));
     sharing::plan_upkeep(&mut plan, joined, sharing::agent_runs());
     Ok(plan)

@@ -77,9 +77,6 @@ pub(super) fn first_host(
         plan.steps.push(Step::Write { path: map.clone(), file });
     }
     add("bmc_map", json!(map.to_string_lossy()));
-    if !host.is_live() {
-        add("dry_run", json!(true));
-    }
     if let Some(own) = cluster.own.as_ref().filter(|own| **own != host.name) {
         add("host", json!(own));
     }
@@ -87,8 +84,10 @@ pub(super) fn first_host(
         plan.steps.push(Step::Set(values));
     }
     plan_database(&mut plan, host, cluster, database)?;
-    if host.is_live() && host.settings.get("dry_run").is_none() && !plan.steps.is_empty() {
-        plan.notes.push(NO_DRY_RUN.to_owned());
+    if host.is_live() {
+        plan.notes.extend(host.settings.get("bmc_map").is_none().then(|| NO_DRY_RUN.to_owned()));
+    } else if !host.services.is_worker_used || !plan.steps.is_empty() {
+        plan.steps.push(Step::Disable);
     }
     let needs_restart = !plan.steps.is_empty();
     Ok(finish(plan, host, needs_restart))

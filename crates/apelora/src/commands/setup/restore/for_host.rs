@@ -100,6 +100,8 @@ impl ConfigCopy {
             self.text_of(root_login::FILE).and_then(|json| serde_json::from_str::<SavedAccount>(&json).ok());
         let is_own_copy = login.is_none_or(|login| login.user == root_login::user(name));
         let (mut settings, mut left_out) = (self.old.settings.clone(), Vec::new());
+        // The restore disables HA.
+        settings.unset(crate::upgrade::dry_run::NAME);
         if self.has_https() {
             https::set(&mut settings, false, &host.installation);
         }
