@@ -158,7 +158,7 @@ fn to_event(row: AuditRecord) -> Option<AuditEvent> {
         at: row.at,
         action: row.action.parse().ok()?,
         actor: Authority {
-            scope: row.scope.known(),
+            scope: row.scope.parse().ok(),
             user: row.user,
             name: row.user_name,
             project: row.project,

@@ -2,7 +2,6 @@
 
 use apelora_fencing::write::RecordOutcome;
 use apelora_maintenance::{Entry, Scope};
-use apelora_status::OpenEnum;
 use time::PrimitiveDateTime;
 
 /// A row of `node_history`. Ironic may have written it.
@@ -54,13 +53,13 @@ pub struct AuditRecord {
     /// The user's project; empty if there is none.
     pub project: String,
     /// The scope of the user's authority; empty if there is none.
-    pub scope: OpenEnum<Scope>,
+    pub scope: String,
     /// The leader epoch, if a worker acted.
     pub epoch: Option<i64>,
     /// The action, such as `maintenance.asserted`.
     pub action: String,
     /// The outcome: `success`, `failed` or `refused`.
-    pub outcome: OpenEnum<RecordOutcome>,
+    pub outcome: RecordOutcome,
     /// The code that explains `outcome`, if any.
     pub reason_code: Option<String>,
     /// The node's uuid.
@@ -105,7 +104,7 @@ pub struct EntryCount {
     /// The entry type.
     pub entry_type: String,
     /// The entry scope, as stored.
-    pub scope: OpenEnum<Scope>,
+    pub scope: String,
     /// The number of entries.
     pub count: i64,
     /// How many of them are past their planned end.

@@ -15,6 +15,8 @@ pub struct SchemaStatus {
     pub backfill_due: bool,
     /// The first migration whose checksum in the database differs from this program's.
     pub altered: Option<u32>,
+    /// The version of Apelora whose servers and workers may use the database, if it names one.
+    pub version: Option<semver::Version>,
 }
 
 /// The nodes whose maintenance flag contradicts their entries.

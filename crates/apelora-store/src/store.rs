@@ -1,6 +1,9 @@
 //! [`Store`]: opens the database, and reads and changes nodes, entries, history and audit trail.
 
+mod versions;
 mod write_probe;
+
+pub use versions::Activity;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -34,6 +37,13 @@ const CLIENT_TIMEOUT_MARGIN: Duration = Duration::from_secs(2);
 /// The query of [`Store::has_data`].
 pub(crate) const HAS_DATA: &str = "SELECT EXISTS (SELECT 1 FROM nodes) OR EXISTS (SELECT 1 FROM apelora_member) \
                                    OR EXISTS (SELECT 1 FROM apelora_audit)";
+
+/// The versions of Apelora to which a database may belong.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Versions {
+    Own,
+    Any,
+}
 
 /// An open database. Clones are cheap and share the connections.
 #[derive(Debug, Clone)]
@@ -70,10 +80,27 @@ impl Store {
     /// # Errors
     /// Fails if the database cannot be used. The error names the command or setting that fixes the problem.
     pub fn connect(config: &StoreConfig) -> BoxFuture<'_, Result<Self, ConnectError>> {
+        Self::connect_with(config, Versions::Own)
+    }
+
+    /// Opens the database whichever version it belongs to, and never upgrades it.
+    ///
+    /// This is for the work that a host does during an upgrade too: the shared configuration, its shutdown lock and the
+    /// recovery of the database. `tests/it/leader/versions.rs` runs that work on every schema since 20.
+    ///
+    /// # Errors
+    /// Fails if the database cannot be reached, or has no schema.
+    pub fn connect_to_any_version(config: &StoreConfig) -> BoxFuture<'_, Result<Self, ConnectError>> {
+        Self::connect_with(config, Versions::Any)
+    }
+
+    fn connect_with(config: &StoreConfig, versions: Versions) -> BoxFuture<'_, Result<Self, ConnectError>> {
         Box::pin(async move {
             let pools = open(config).await?;
             let database = config.url.to_string();
-            if let Some(marker) = SchemaMarker::of_url(&config.url) {
+            if versions == Versions::Own
+                && let Some(marker) = SchemaMarker::of_url(&config.url)
+            {
                 schema::upgrade(&pools, None, &database).await?;
                 marker.set();
             }
@@ -85,7 +112,10 @@ impl Store {
             let mut conn = pools.reader(Some(limits.statement)).await?;
             schema::check_tables(&mut conn, &database).await?;
             let status = schema::status(&mut conn).await?;
-            status.check(&database)?;
+            match versions {
+                Versions::Any if status.current > 0 => status.check_origin(&database)?,
+                Versions::Any | Versions::Own => status.check(&database)?,
+            }
             schema::warn_of_unknown_revision(&mut conn).await?;
             AbsentColumns::of(&mut conn).await?;
             let adopted = schema::adopted_tables(&mut conn).await?;

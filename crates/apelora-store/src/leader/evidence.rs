@@ -171,7 +171,7 @@ pub(super) async fn list(conn: &mut Conn, record: RecordId) -> Result<Vec<Eviden
         Ok(EvidenceRow {
             at: DbTime(row.int()?).utc(),
             offset: Duration::from_millis(row.count()?),
-            kind: row.text()?.into(),
+            kind: row.name()?,
             outcome: row.text()?,
             detail: row.text()?,
         })

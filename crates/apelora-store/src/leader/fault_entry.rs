@@ -9,7 +9,6 @@ use std::time::Duration;
 use apelora_fencing::ids::{Incarnation, MemberName};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_maintenance::{Authority, CONDUCTOR, FaultKind, Operation, Plan, Stamp, plan};
-use apelora_status::OpenEnum;
 use serde_json::Map;
 
 use super::Warning;

@@ -9,7 +9,6 @@ use apelora_fencing::memory_store::RecordRow;
 use apelora_fencing::stored_rows::RecordStatus;
 use apelora_fencing::write::Intent;
 use apelora_fencing::{ReasonCode, Way};
-use apelora_status::OpenEnum;
 use sea_query::{Cond, Expr, ExprTrait, Order, Query, SelectStatement, SimpleExpr};
 
 use super::transaction::{LeaderTx, LockLevel, insert_row, to_i64, update};
@@ -95,8 +94,7 @@ impl StoredRecord {
                 .row
                 .reason
                 .as_ref()
-                .and_then(OpenEnum::known)
-                .is_some_and(ReasonCode::is_refused_request),
+                .is_some_and(|code| code.parse().is_ok_and(ReasonCode::is_refused_request)),
         }
     }
 }
@@ -158,10 +156,10 @@ fn parse_record(mut row: RowReader) -> Result<StoredRecord, DbError> {
             hardware_uuid,
             incarnation,
             status,
-            reason: reason.map(Into::into),
+            reason,
             sent,
             way,
-            provider: provider.into(),
+            provider,
             target,
             mapping_sha256,
             offline_for,
@@ -291,7 +289,7 @@ pub(super) async fn insert(
 ) -> Result<(), DbError> {
     let Intent { record, member, incarnation, uuid, means, target, guard_values: numbers, witnesses, .. } =
         intent;
-    // Earlier versions tell a bar by these zeros.
+    // A bar has no map, and the column takes no null.
     let map = means.way_and_map().1.unwrap_or(MapSha::from_bytes([0; 32]));
     let millis = |d: Duration| micros(d) / 1_000;
     let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);

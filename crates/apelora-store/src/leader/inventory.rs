@@ -15,7 +15,7 @@ use crate::CellKind;
 use crate::engine::{Conn, DbError, DbTime};
 
 const INVENTORY: &str = "apelora_inventory";
-/// The `valve_gap` of an instance that has none. Older programs leave the key out.
+/// The `valve_gap` of an instance that has none. Without the key, it is unread.
 const NO_GAP: &str = "none";
 
 fn instance_json(instance: &Instance) -> Value {
@@ -44,11 +44,10 @@ fn instance_json(instance: &Instance) -> Value {
         "placement_group": instance.placement_group.as_ref().map(|group| &group.id),
         "placement_rule": instance.placement_group.as_ref().map(|group| <&str>::from(group.rule)),
         "volumes": instance.volumes,
-        // Programs for schema 8 cannot read an instance without this.
-        "ephemeral": false,
     })
 }
 
+/// A key that the version which stored the row did not have gets its default.
 fn parse_instance(member: &MemberName, value: &Value) -> Option<Instance> {
     let volumes = value["volumes"].as_array().into_iter().flatten();
     Some(Instance {
@@ -69,7 +68,6 @@ fn parse_instance(member: &MemberName, value: &Value) -> Option<Instance> {
             None => Some(ValveGap::Unread),
         },
         memory: value["memory"].as_u64(),
-        // Programs for schema 8 write none of the rest.
         is_running: value["is_running"].as_bool().unwrap_or(false),
         awaits_start: value["awaits_start"].as_bool().unwrap_or(false),
         is_vm: value["is_vm"].as_bool().unwrap_or(false),

@@ -7,17 +7,17 @@
 use std::time::Duration;
 
 use apelora_fencing::ids::{ClusterId, Epoch, HolderId};
+use apelora_status::VERSION;
 use sea_query::{Expr, ExprTrait, Query};
 use uuid::Uuid;
 
 use super::LeaseState;
-use super::transaction::{IdGenerator, LEASE, LeaderAbort, LeaderTx, LeaderWrite, update};
+use super::transaction::{IdGenerator, LEASE, LeaderAbort, LeaderTx, LeaderWrite, update_lease};
 use crate::CellKind;
 use crate::engine::clock::micros;
 use crate::engine::{Conn, DbError, DbTime};
-use crate::schema::LEASE_NAME;
 
-/// Takes the leader lease if it has expired. Returns the new epoch.
+/// Takes the leader lease if it has expired, and the database belongs to this version. Returns the new epoch.
 ///
 /// The epoch grows with every acquisition, even if the same process takes the lease again.
 pub(super) async fn acquire(
@@ -36,7 +36,7 @@ pub(super) async fn acquire(
         .value("expires_at", engine.now(clock_offset).add(micros(ttl)))
         .value("renewed_at", engine.now(clock_offset))
         .value("touched", Expr::col("touched").add(1))
-        .and_where(Expr::col("name").eq(LEASE_NAME))
+        .and_where(Expr::col("name").eq(VERSION))
         .and_where(Expr::col("expires_at").lt(engine.now(clock_offset)))
         .take();
     if conn.execute(&update).await? != 1 {
@@ -55,7 +55,6 @@ pub(super) async fn cap_expiry(conn: &mut Conn, ttl: Duration, clock_offset: i64
         .table(LEASE)
         .value("expires_at", max_expiry())
         .value("touched", Expr::col("touched").add(1))
-        .and_where(Expr::col("name").eq(LEASE_NAME))
         .and_where(Expr::col("expires_at").gt(max_expiry()))
         .take();
     if conn.execute(&update).await? == 1 {
@@ -68,14 +67,13 @@ pub(super) async fn cap_expiry(conn: &mut Conn, ttl: Duration, clock_offset: i64
 
 /// Reads the id of the Incus cluster to which the database belongs.
 pub(super) async fn cluster(conn: &mut Conn) -> Result<Option<ClusterId>, DbError> {
-    let select =
-        Query::select().column("cluster").from(LEASE).and_where(Expr::col("name").eq(LEASE_NAME)).take();
+    let select = Query::select().column("cluster").from(LEASE).take();
     Ok(conn.fetch_texts(&select).await?.pop().map(ClusterId))
 }
 
 /// Records which Incus cluster the database belongs to.
 pub(super) async fn set_cluster(tx: &mut LeaderTx<'_>, id: &ClusterId) -> Result<(), DbError> {
-    update(tx.conn(), LEASE, ("name", LEASE_NAME.into()), [("cluster", id.0.as_str().into())]).await
+    update_lease(tx.conn(), [("cluster", id.0.as_str().into())]).await
 }
 
 /// Extends the leader lease. Returns the number of updated rows: 1 on success, 0 if the lease had already
@@ -87,7 +85,6 @@ pub(super) async fn extend(tx: &mut LeaderTx<'_>, ttl: Duration, clock_offset: i
         .value("expires_at", engine.now(clock_offset).add(micros(ttl)))
         .value("renewed_at", engine.now(clock_offset))
         .value("touched", Expr::col("touched").add(1))
-        .and_where(Expr::col("name").eq(LEASE_NAME))
         .and_where(Expr::col("expires_at").gt(engine.now(clock_offset)))
         .take();
     tx.conn().execute(&update).await
@@ -102,7 +99,7 @@ impl LeaderWrite for EndLease {
     async fn run(&self, tx: &mut LeaderTx<'_>, _ids: &mut IdGenerator) -> Result<(), LeaderAbort> {
         let now = tx.now();
         let values = [("expires_at", now.0.into()), ("touched", Expr::col("touched").add(1))];
-        Ok(update(tx.conn(), LEASE, ("name", LEASE_NAME.into()), values).await?)
+        Ok(update_lease(tx.conn(), values).await?)
     }
 }
 
@@ -114,7 +111,7 @@ pub(super) async fn revoke(conn: &mut Conn) -> Result<(), DbError> {
         ("expires_at", 0_i64.into()),
         ("touched", Expr::col("touched").add(1)),
     ];
-    update(conn, LEASE, ("name", LEASE_NAME.into()), values).await
+    update_lease(conn, values).await
 }
 
 /// Reads the leader lease.
@@ -124,7 +121,6 @@ pub(super) async fn read(conn: &mut Conn, clock_offset: i64) -> Result<LeaseStat
         .expr(engine.now(clock_offset))
         .columns(["holder", "host", "epoch", "expires_at", "enabled"])
         .from(LEASE)
-        .and_where(Expr::col("name").eq(LEASE_NAME))
         .take();
     let kinds = [CellKind::Int, CellKind::Text, CellKind::Text, CellKind::Int, CellKind::Int, CellKind::Bool];
     let mut rows = conn.fetch_rows(LEASE, &select, &kinds).await?;

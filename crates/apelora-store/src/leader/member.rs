@@ -16,12 +16,12 @@ use strum::{EnumString, IntoStaticStr};
 use super::proof::{self, StoredProofRow};
 use super::transaction::{self, FencingTx, LeaderTx, LockLevel, insert_row, to_i64};
 use crate::CellKind;
-use crate::engine::{Conn, DbError, DbTime};
+use crate::engine::{Conn, DbError, DbTime, Sql};
 use crate::table::CHUNK_SIZE;
 
 const TABLE: &str = "apelora_member";
 
-const COLUMNS: [(&str, CellKind); 22] = [
+const COLUMNS: [(&str, CellKind); 21] = [
     ("member", CellKind::Text),
     ("incarnation", CellKind::Int),
     ("online", CellKind::Bool),
@@ -43,7 +43,6 @@ const COLUMNS: [(&str, CellKind); 22] = [
     ("fault_ref", CellKind::Text),
     ("fault_state", CellKind::Text),
     ("kept_node_uuid", CellKind::Text),
-    ("former_node_uuid", CellKind::Text),
 ];
 
 /// Members by name.
@@ -60,8 +59,6 @@ pub(super) struct MemberWithProof {
     pub(super) fault: FaultProgress,
     /// The `uuid` of the node that the leader created or found for the member, as the node's row spells it.
     pub(super) kept_node: Option<String>,
-    /// The `uuid` of the node that a program before schema version 6 found by the member's name.
-    pub(super) former_node: Option<String>,
 }
 
 /// The stored state of the `fault` entry on a member's node.
@@ -116,8 +113,7 @@ async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<MemberMap, D
             boot: parse_boot(row.opt_text().as_deref(), row.opt_int())?,
             node: row.opt_uuid()?,
             shutdown_lock: row.opt_int().map(|at| DbTime(at).as_duration()),
-            // A member that an older program saw Online could be switched off, and stays so.
-            has_hardware_answer: row.opt_bool().unwrap_or(incarnation.0 > 0),
+            has_hardware_answer: row.bool(),
             checked_return: Incarnation(row.opt_count().unwrap_or_default()),
             double_run: row.opt_text().as_deref().map(parse_double_run).transpose()?,
             valve_sign: (row.opt_int().zip(row.opt_bool()))
@@ -129,16 +125,7 @@ async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<MemberMap, D
             reference: row.opt_text(),
             state: row.opt_text().and_then(|text| text.parse().ok()),
         };
-        Ok((
-            name,
-            MemberWithProof {
-                model,
-                proof: None,
-                fault,
-                kept_node: row.opt_text(),
-                former_node: row.opt_text(),
-            },
-        ))
+        Ok((name, MemberWithProof { model, proof: None, fault, kept_node: row.opt_text() }))
     })
     .collect()
 }
@@ -177,17 +164,29 @@ pub(super) async fn lock(tx: &mut FencingTx<'_>, names: &BTreeSet<MemberName>) -
     let mut members = BTreeMap::new();
     for names in names.chunks(CHUNK_SIZE) {
         let conn = tx.lock(LockLevel::Member);
-        let has_name = || Expr::col("member").is_in(names.iter().map(|name| name.as_str()));
-        let update = Query::update()
-            .table(TABLE)
-            .value("touched", Expr::col("touched").add(1))
-            .and_where(has_name())
-            .take();
-        conn.execute(&update).await?;
-        members.append(&mut fetch(conn, &select().and_where(has_name()).take()).await?);
+        members.append(&mut lock_rows(conn, names).await?);
         attach_proofs(&mut members, proof::latest(conn, Some(names)).await?)?;
     }
     Ok(members)
+}
+
+/// Like [`lock`], without the proofs, for at most [`CHUNK_SIZE`] members.
+pub(super) async fn lock_rows(conn: &mut Conn, names: &[&MemberName]) -> Result<MemberMap, DbError> {
+    let has_name = || Expr::col("member").is_in(names.iter().map(|name| name.as_str()));
+    let update = Query::update()
+        .table(TABLE)
+        .value("touched", Expr::col("touched").add(1))
+        .and_where(has_name())
+        .take();
+    conn.execute(&update).await?;
+    fetch(conn, &select().and_where(has_name()).take()).await
+}
+
+/// Lists the members whose latest proof is valid, whatever its kind.
+pub(super) async fn proven_off(conn: &mut Conn) -> Result<Vec<String>, DbError> {
+    let select = "SELECT m.member FROM apelora_member m JOIN apelora_proof p ON p.member = m.member \
+                  WHERE p.latest = 1 AND p.incarnation = m.incarnation AND NOT m.online ORDER BY m.member";
+    conn.fetch_texts(Sql::plain(select)).await
 }
 
 /// Finds up to `limit` members whose `fault` entry has a pending change.

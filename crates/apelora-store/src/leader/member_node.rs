@@ -15,11 +15,10 @@ use time::OffsetDateTime;
 use super::member::{self, MemberMap, MemberWithProof};
 use super::node_links::{LinkedNode, NodeLinks};
 use super::transaction::{FencingTx, LockLevel};
-use crate::engine::{Conn, DbError, open};
+use crate::engine::{Conn, DbError};
 use crate::table::{CHUNK_SIZE, entry, node};
 use crate::{
-    Cell, ConnectError, EntryNode, EntryWithNode, NodeColumn, NodeFilter, NodeQuery, NodeRow, Store,
-    StoreConfig, StoreError,
+    Cell, EntryNode, EntryWithNode, NodeColumn, NodeFilter, NodeQuery, NodeRow, Store, StoreError,
 };
 
 /// The node columns that this module needs.
@@ -221,10 +220,6 @@ pub struct MemberNode {
     pub mapped_uuid: Option<String>,
     /// The member's node, if it exists.
     pub node: Option<EntryNode>,
-    /// The node that an older version bound the member to by name, if that binding could not be carried over.
-    ///
-    /// Its `system` entries count for the member. Once the BMC map names a node, that holds only under a power lock.
-    pub former_node: Option<EntryNode>,
     /// The entries that prevent a power-off of the member, oldest first.
     pub power_locks: Vec<EntryWithNode>,
     /// Whether the node is out of service, or the member shuts down. If so, the member is not used as a
@@ -242,33 +237,10 @@ impl Store {
         })
     }
 
-    /// Lists the members that have a [`MemberNode::former_node`], without changing the database. The schema must be
-    /// usable.
-    ///
-    /// # Errors
-    /// Fails for the same reasons as [`Self::connect`].
-    pub fn former_nodes(
-        config: &StoreConfig,
-    ) -> BoxFuture<'_, Result<Vec<(MemberName, EntryNode)>, ConnectError>> {
-        Box::pin(async move {
-            let pools = open(config).await?;
-            let read = async {
-                let mut conn = pools.reader(Some(config.statement_timeout)).await?;
-                let members = member::read_rows(&mut conn).await?;
-                let nodes = read_with_entries(&mut conn, &members).await?;
-                let former = |(name, member): (&MemberName, _)| {
-                    Some((name.clone(), member_node(name, member, &nodes).former_node?))
-                };
-                Ok::<_, DbError>(members.iter().filter_map(former).collect())
-            };
-            pools.close_after(read).await.map_err(ConnectError::from)
-        })
-    }
-
     /// Finds the member whose name `node` has without being bound to it. Letter case is ignored.
     ///
-    /// `node` needs its id, UUID, name, owner and lessee. A node that has one of the member's UUIDs, or is its
-    /// former node, counts as bound, because it can lock the member's power.
+    /// `node` needs its id, UUID, name, owner and lessee. A node that has one of the member's UUIDs
+    /// counts as bound, because it can lock the member's power.
     pub fn unbound_namesake<'a>(
         &'a self,
         node: &'a NodeRow,
@@ -280,7 +252,7 @@ impl Store {
             let all = || members.iter().map(|(name, member)| NodeLinks::new(name, member));
             let named = || all().filter(|links| links.member.as_str().eq_ignore_ascii_case(name));
             // An owner can rename its node. That must not block the locks of the member that the node belongs to.
-            let is_linked = |links: NodeLinks<'_>| links.shares_uuid_with(&node) || links.is_former(&node);
+            let is_linked = |links: NodeLinks<'_>| links.shares_uuid_with(&node);
             let is_bound = if node.is_owned() { all().any(is_linked) } else { named().any(is_linked) };
             Ok(named().next().filter(|_| !is_bound).map(|links| links.member.clone()))
         })
@@ -316,11 +288,6 @@ impl Store {
 fn member_node(name: &MemberName, member: &MemberWithProof, nodes: &[NodeWithEntries]) -> MemberNode {
     let links = NodeLinks::new(name, member);
     let own_node = bound(links, nodes);
-    let former = nodes.iter().find(|node| {
-        links.is_former(&node.node)
-            && own_node.is_none_or(|own| own.node.id != node.node.id)
-            && (links.mapped.is_none() || node.has_power_lock())
-    });
     let locking = nodes.iter().filter(|node| !node.entries.is_empty() && links.is_locked_by(&node.node));
     let locks = locking.flat_map(|node| {
         let is_foreign =
@@ -330,10 +297,9 @@ fn member_node(name: &MemberName, member: &MemberWithProof, nodes: &[NodeWithEnt
     });
     MemberNode {
         power_locks: locks.collect(),
-        in_maintenance: own_node.into_iter().chain(former).any(|node| node.in_maintenance)
+        in_maintenance: own_node.is_some_and(|node| node.in_maintenance)
             || member.model.shutdown_lock.is_some(),
         node: own_node.map(|node| node.node.columns.clone()),
-        former_node: former.map(|node| node.node.columns.clone()),
         hardware_uuid: links.hardware.map(|uuid| uuid.to_string()),
         mapped_uuid: links.mapped.map(|uuid| uuid.to_string()),
     }

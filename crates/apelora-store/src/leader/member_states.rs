@@ -48,7 +48,7 @@ pub(super) async fn record_changes(
     let states: BTreeMap<&str, &str> = status
         .members
         .iter()
-        .filter_map(|member| Some((member.member.as_str(), member.condition.as_ref()?.state.as_str())))
+        .map(|member| (member.member.as_str(), member.condition.state.as_str()))
         .collect();
     let has_changed = |member: &str, state: &str| before.get(member).is_none_or(|before| before != state);
     let started: Vec<_> = states.into_iter().filter(|(member, state)| has_changed(member, state)).collect();

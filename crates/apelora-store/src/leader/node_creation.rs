@@ -112,9 +112,6 @@ fn plan_task(
     if links.mapped.is_some() || has_kept_node {
         return None;
     }
-    if let Some(former) = bound.filter(|bound| links.is_former(&bound.node)) {
-        return Some(NodeTask::Keep(former.node.columns.uuid.clone()));
-    }
     let Some(hardware) = links.hardware else { return Some(NodeTask::Create(None)) };
     let others = || members.iter().filter(|(other, _)| *other != name);
     let is_claimed = others().any(|(other, row)| {

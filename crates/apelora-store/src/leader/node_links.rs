@@ -70,15 +70,12 @@ pub(super) struct NodeLinks<'a> {
     /// See [`MemberWithProof::kept_node`].
     pub(super) kept: Option<&'a str>,
     pub(super) hardware: Option<SystemUuid>,
-    /// See [`MemberWithProof::former_node`].
-    former: Option<&'a str>,
 }
 
 impl<'a> NodeLinks<'a> {
     pub(super) fn new(member: &'a MemberName, row: &'a MemberWithProof) -> Self {
         let mapped = row.model.node.map(|uuid| SystemUuid::from_bytes(uuid.into_bytes()));
-        let former = row.former_node.as_deref();
-        Self { member, mapped, kept: row.kept_node.as_deref(), hardware: row.model.hardware, former }
+        Self { member, mapped, kept: row.kept_node.as_deref(), hardware: row.model.hardware }
     }
 
     /// Returns the texts to look for in `nodes.uuid`.
@@ -89,16 +86,13 @@ impl<'a> NodeLinks<'a> {
         let orders = uuids.flat_map(|uuid| ByteOrder::ALL.map(|order| Uuid::from_bytes(uuid.encoded(order))));
         let forms = orders
             .flat_map(|uuid| [uuid.to_string(), uuid.simple().to_string(), format!("{{{}}}", uuid.simple())]);
-        forms
-            .flat_map(|form| [form.to_uppercase(), form])
-            .chain(self.kept.into_iter().chain(self.former).map(str::to_owned))
+        forms.flat_map(|form| [form.to_uppercase(), form]).chain(self.kept.map(str::to_owned))
     }
 
     /// Chooses the member's own node among `nodes`.
     ///
     /// If the BMC map names a node, only that node counts. Otherwise it is the kept node, or else the node
-    /// with the member's hardware UUID. These two count only while no project owns them. The last
-    /// choice is the former node, while it has no owner and no lessee.
+    /// with the member's hardware UUID. These two count only while no project owns them.
     pub(super) fn bound_node<'n>(
         self,
         nodes: impl Iterator<Item = &'n LinkedNode> + Clone,
@@ -115,15 +109,7 @@ impl<'a> NodeLinks<'a> {
             let hardware = self.hardware?;
             unowned().filter(|node| node.has_uuid(hardware)).min_by_key(|node| node.rank(hardware))
         };
-        let former = || unowned().find(|node| self.is_former(node) && node.has_no_project());
-        unowned().find(|node| self.keeps(node)).or_else(by_hardware).or_else(former)
-    }
-
-    /// Whether the member was once bound to `node` by name.
-    ///
-    /// Operators may rely on their holds and power locks there, so these count even if the binding is lost.
-    pub(super) fn is_former(self, node: &LinkedNode) -> bool {
-        self.former == Some(node.columns.uuid.as_str())
+        unowned().find(|node| self.keeps(node)).or_else(by_hardware)
     }
 
     pub(super) fn keeps(self, node: &LinkedNode) -> bool {
@@ -142,6 +128,6 @@ impl<'a> NodeLinks<'a> {
     /// but such a lock can be older than the member's row. It counts if no project can rename the node.
     pub(super) fn is_locked_by(self, node: &LinkedNode) -> bool {
         let is_namesake = node.columns.name.as_deref() == Some(self.member.as_str()) && node.has_no_project();
-        is_namesake || self.is_former(node) || self.shares_uuid_with(node)
+        is_namesake || self.shares_uuid_with(node)
     }
 }

@@ -10,7 +10,6 @@
 //! that member.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use apelora_fencing::Limits;
 use apelora_fencing::ids::{Incarnation, MemberName};
@@ -315,11 +314,8 @@ impl RetryableWrite for StoreConfirmation<'_> {
         let mut entry = None;
         if before.fault.incarnation != Some(*incarnation) {
             let reference = proof_id.to_string();
-            let task = FaultEntryTask::Assert {
-                reference,
-                incarnation: *incarnation,
-                kind: ProofKind::Person,
-            };
+            let task =
+                FaultEntryTask::Assert { reference, incarnation: *incarnation, kind: ProofKind::Person };
             let stamp = Stamp { change: row_id(stamp, "node"), ..stamp.clone() };
             entry = Some(PlannedFaultEntry::plan(&mut tx, name, &before, &task, stamp).await?);
         }
@@ -469,9 +465,7 @@ impl RetryableWrite for RecordRestore<'_> {
     async fn write(&mut self, conn: &mut Conn, (): ()) -> Result<u64, Abort<Self::Refusal>> {
         const ACTION: &str = "database.restored";
         let Stamp { change, at, host, .. } = self.stamp;
-        let before = member::read_all(conn).await?;
-        let proven = before.iter().filter(|(_, member)| member.model.row(Duration::ZERO).is_proven_off());
-        let proven: Vec<&str> = proven.map(|(name, _)| name.as_str()).collect();
+        let proven = member::proven_off(conn).await?;
         let members = member::end_incarnations(conn).await?;
         status_tables::set_history_gap(conn, self.clock_offset).await?;
         let mut summary =

@@ -89,7 +89,7 @@ impl Store {
         Ok(all)
     }
 
-    /// Reads the evidence of the audit rows of one action. Rows that only a newer version can read are left out.
+    /// Reads the evidence of the audit rows of one action. Unreadable rows are left out.
     async fn each_evidence<T: DeserializeOwned>(
         &self,
         action: &str,

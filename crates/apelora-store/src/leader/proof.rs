@@ -3,7 +3,6 @@
 use apelora_fencing::ids::{Incarnation, MemberName, RecordId};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::stored_rows::VoidReason;
-use apelora_status::OpenEnum;
 use sea_query::{Expr, ExprTrait, Order, Query, SelectStatement};
 use serde_json::{Map, Value};
 use uuid::Uuid;
@@ -40,7 +39,7 @@ pub(super) struct StoredProofRow {
     pub(super) evidence: String,
     pub(super) at: DbTime,
     pub(super) recovery_started: bool,
-    voided: Option<OpenEnum<VoidReason>>,
+    voided: Option<VoidReason>,
 }
 
 /// The key in a proof's JSON evidence that is set if the member was seen alive while the proof was valid.
@@ -104,7 +103,7 @@ async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<StoredPr
             evidence: row.text()?,
             at: DbTime(row.int()?),
             recovery_started: row.bool(),
-            voided: row.opt_text().map(Into::into),
+            voided: row.opt_name()?,
         })
     })
     .collect()

@@ -5,15 +5,13 @@
 use std::fmt;
 use std::time::Duration;
 
-use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::ids::{Epoch, HolderId, Incarnation, MemberName, RecordId};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::recovery::RecoveryRow;
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::stored_rows::{EvidenceTopic, MemberRow, RecordStatus, VoidReason};
 use apelora_fencing::write::{AuditRow, CheckFinding, CommitError, Committed};
-use apelora_fencing::{ReasonCode, Way};
-use apelora_status::OpenEnum;
+use apelora_fencing::Way;
 use apelora_status::condition::MemberState;
 use time::PrimitiveDateTime;
 use uuid::Uuid;
@@ -127,13 +125,13 @@ pub struct ProofDetails {
     /// Whether an instance restart has begun on the basis of this proof.
     pub recovery_started: bool,
     /// Set if the proof was withdrawn or replaced. A new incarnation of the member does not set it.
-    pub voided: Option<OpenEnum<VoidReason>>,
+    pub voided: Option<VoidReason>,
 }
 
 /// The latest check of a member's BMC.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredCheck {
-    /// The result of the BMC check. `None` for an unknown value written by a newer version of Apelora.
+    /// The result of the BMC check. `None` if the stored value is not known.
     pub finding: Option<CheckFinding>,
     /// The age of the result.
     pub age: Duration,
@@ -179,13 +177,13 @@ pub struct FenceRecord {
     /// The record's status.
     pub status: RecordStatus,
     /// The reason code with which the record was closed.
-    pub reason: Option<OpenEnum<ReasonCode>>,
+    pub reason: Option<String>,
     /// Whether a power-off was sent or possibly sent; `None` while the record is open.
     pub sent: Option<bool>,
     /// How the member is stopped.
     pub way: Way,
     /// The name of the power provider, such as `redfish`, or else [`Way::provider`].
-    pub provider: OpenEnum<Provider>,
+    pub provider: String,
     /// The address of the BMC, without the login name.
     pub target: String,
     /// The SHA-256 digest of the BMC map.
@@ -232,7 +230,7 @@ pub struct EvidenceRow {
     /// Time since the record was opened or taken over, on the worker's boot-time clock.
     pub offset: Duration,
     /// What the evidence is about: `incus`, `identity`, `power` or `send`.
-    pub kind: OpenEnum<EvidenceTopic>,
+    pub kind: EvidenceTopic,
     /// The result: a power state, the BMC's answer or a reason code.
     pub outcome: String,
     /// Details, limited in length and without secrets.

@@ -3,6 +3,7 @@
 //! The lock is an entry of the member's node ([`apelora_maintenance::shutdown_lock`]). If the member has no
 //! node of its own, or another service has reserved the node, the lock is kept in the member's row instead.
 
+use apelora_fencing::identity::SystemUuid;
 use apelora_fencing::ids::MemberName;
 use apelora_fencing::reason::ReasonCode;
 use apelora_maintenance::{Authority, Operation, Stamp, plan, shutdown_lock};
@@ -12,15 +13,15 @@ use uuid::Uuid;
 
 use super::member::MemberWithProof;
 use super::node_links::{LinkedNode, NodeLinks};
-use super::operator_writes::{LockedMember, OperatorWriteError, audit_row, lock_member, row_id};
+use super::operator_writes::{LockedMember, OperatorWriteError, audit_row, row_id};
 use super::transaction::FencingTx;
 use super::{member, member_node};
-use crate::engine::{Conn, DbError, ErrorClass};
+use crate::engine::{Conn, DbError, ErrorClass, clock};
 use crate::node_write::apply_plan;
 use crate::retry::{Abort, RetryableWrite};
 use crate::table::audit::{self, NewAuditRow};
 use crate::table::{change_feed, entry, node};
-use crate::{NodeColumn, NodeRow, Store};
+use crate::{NodeColumn, NodeRow, Store, StoreError};
 
 const TAKEN: &str = "cluster.member.shutdown_began";
 const ENDED: &str = "cluster.member.shutdown_ended";
@@ -33,6 +34,16 @@ pub struct TakenShutdownLock {
 }
 
 impl Store {
+    /// Lists the stored members with their hardware UUIDs.
+    pub fn member_hardware(
+        &self,
+    ) -> BoxFuture<'_, Result<Vec<(MemberName, Option<SystemUuid>)>, StoreError>> {
+        Box::pin(async move {
+            let members = member::read_rows(&mut self.reader().await?).await?;
+            Ok(members.into_iter().map(|(name, row)| (name, row.model.hardware)).collect())
+        })
+    }
+
     /// Takes or renews the shutdown lock of a member. Returns `None` if no leader has stored such a member.
     ///
     /// The caller must check that `actor` has system authority. Do not reuse `stamp` for another change.
@@ -67,7 +78,9 @@ impl RetryableWrite for TakeLock<'_> {
     }
 
     async fn lock(&mut self, conn: &mut Conn) -> Result<LockedMember, DbError> {
-        lock_member(conn, self.member, false, self.clock_offset).await
+        // Proofs are not read, because a host of another version may not know their kind.
+        let members = member::lock_rows(conn, &[self.member]).await?;
+        Ok(LockedMember { now: clock::read(conn, self.clock_offset).await?, members })
     }
 
     async fn write(

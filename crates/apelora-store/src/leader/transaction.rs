@@ -10,13 +10,13 @@ use std::ops::{Deref, DerefMut};
 use apelora_fencing::ids::{Epoch, HolderId};
 use apelora_fencing::write::{AuditRow, CommitError};
 use apelora_maintenance::Stamp;
+use apelora_status::VERSION;
 use sea_query::{Expr, ExprTrait, InsertStatement, Query, SimpleExpr};
 use uuid::Uuid;
 
 use crate::CellKind;
 use crate::engine::{Conn, DbError, DbTime};
 use crate::retry::Abort;
-use crate::schema::LEASE_NAME;
 
 pub(super) const LEASE: &str = "apelora_leader_lease";
 
@@ -172,8 +172,8 @@ pub(super) struct LockedLease {
 
 /// Locks the leader lease by writing to its row. Returns `None` if the lease is lost.
 ///
-/// The write succeeds only for the current holder and epoch, before the lease expires. Until the transaction
-/// ends, nobody can take the lease over. If two Galera nodes write the row concurrently, only one commits.
+/// The write succeeds only for the current version, holder and epoch, before the lease expires. Until the
+/// transaction ends, nobody can take the lease over. If two Galera nodes write the row concurrently, only one commits.
 /// The expiry is checked again after the write, because a database may evaluate the condition before waiting
 /// for the row lock.
 ///
@@ -188,7 +188,7 @@ pub(super) async fn lock_lease(
     let update = Query::update()
         .table(LEASE)
         .value("touched", Expr::col("touched").add(1))
-        .and_where(Expr::col("name").eq(LEASE_NAME))
+        .and_where(Expr::col("name").eq(VERSION))
         .and_where(Expr::col("holder").eq(holder.0.to_string()))
         .and_where(Expr::col("epoch").eq(to_i64(epoch.0)))
         .and_where(Expr::col("expires_at").gt(engine.now(clock_offset)))
@@ -196,12 +196,8 @@ pub(super) async fn lock_lease(
     if conn.execute(&update).await? != 1 {
         return Ok(None);
     }
-    let select = Query::select()
-        .expr(engine.now(clock_offset))
-        .columns(["expires_at", "enabled"])
-        .from(LEASE)
-        .and_where(Expr::col("name").eq(LEASE_NAME))
-        .take();
+    let select =
+        Query::select().expr(engine.now(clock_offset)).columns(["expires_at", "enabled"]).from(LEASE).take();
     let mut rows = conn.fetch_rows(LEASE, &select, &[CellKind::Int, CellKind::Int, CellKind::Bool]).await?;
     let mut row = rows.next().ok_or_else(|| DbError::corrupt(format!("{LEASE} has no row")))?;
     let lease =
@@ -211,7 +207,15 @@ pub(super) async fn lock_lease(
 
 /// Locks the row of the leader lease for an operator, by a write that Galera can certify.
 pub(super) async fn touch_lease(conn: &mut Conn) -> Result<(), DbError> {
-    update(conn, LEASE, ("name", LEASE_NAME.into()), [("touched", Expr::col("touched").add(1))]).await
+    update_lease(conn, [("touched", Expr::col("touched").add(1))]).await
+}
+
+/// Updates the only row of the leader lease, whichever version it belongs to.
+pub(super) async fn update_lease(
+    conn: &mut Conn,
+    values: impl IntoIterator<Item = (&'static str, SimpleExpr)>,
+) -> Result<(), DbError> {
+    conn.execute(&Query::update().table(LEASE).values(values).take()).await.map(drop)
 }
 
 /// Builds the INSERT of one row from pairs of column and value.

@@ -154,7 +154,6 @@ impl Store {
         })
     }
 
-
     /// Reads the reports of the workers that still run. Leaves out those that this version cannot read.
     pub fn worker_reports(&self) -> BoxFuture<'_, Result<Vec<(HolderId, WorkerReport)>, StoreError>> {
         Box::pin(async move {

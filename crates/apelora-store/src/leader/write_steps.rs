@@ -14,7 +14,6 @@ use apelora_fencing::write::{
 };
 use apelora_fencing::{ReasonCode, Way};
 use apelora_maintenance::{Authority, CONDUCTOR};
-use apelora_status::OpenEnum;
 use serde_json::{Value, json};
 
 use super::audit_rows::{self, AuditDetails, LeaderIdentity};
@@ -181,11 +180,8 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
     /// Stores new and changed members.
     async fn store_members(&mut self) -> Result<(), DbError> {
         // The proof and the shutdown lock are stored separately.
-        let columns = |member: &StoredMember| StoredMember {
-            shutdown_lock: None,
-            proof: None,
-            ..member.clone()
-        };
+        let columns =
+            |member: &StoredMember| StoredMember { shutdown_lock: None, proof: None, ..member.clone() };
         for (name, new) in &self.model.members {
             match self.members.get(name) {
                 None => member::insert(self.tx, name, new).await?,

@@ -21,7 +21,7 @@ use crate::table::CHUNK_SIZE;
 use crate::table::audit::{self, NewAuditRow};
 use crate::{CellKind, Engine, Store, StoreError};
 
-/// No pause is longer. It stands in for a length that an older program has not stored.
+/// No pause is longer. It stands in for the length before the first attempt.
 const PAUSE_MAX: Duration = Duration::from_secs(3_600);
 /// No claim is longer.
 const CLAIM_MAX: Duration = Duration::from_secs(30);
@@ -29,9 +29,6 @@ const CLAIM_MAX: Duration = Duration::from_secs(30);
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
 /// How many of a target's oldest messages a sender chooses from.
 const OLDEST: u64 = 100;
-
-/// The error that a 0.3.0 server stores for a target whose kind it does not know. It has sent nothing.
-const UNKNOWN_TO_0_3: &str = "the target cannot be read from the database; upgrade all Apelora servers";
 
 /// The user name of a delivery in the audit trail.
 const SENDER_USER: &str = "system:server";
@@ -186,34 +183,9 @@ pub(super) fn is_due(engine: Engine, clock_offset: i64) -> SimpleExpr {
     let pause = Func::coalesce([Expr::col("pause"), micros(PAUSE_MAX).into()]);
     let length: Expr = Expr::case(is_set("claimed"), micros(CLAIM_MAX)).finally(pause).into();
     let is_clock_set_back = Expr::col("due_at").gt(now().add(length).add(micros(CLOCK_TOLERANCE)));
-    // An older program does not store whether the target has asked for its pause.
     let is_own_pause = Expr::col("is_pause_asked").is(Expr::custom_keyword("FALSE"));
     let is_called = is_set("has_new_call").and(is_own_pause).and(is_set("claimed").not());
-    Expr::col("due_at").lte(now()).or(is_clock_set_back).or(is_called).or(was_left_by_older_server())
-}
-
-/// The condition that the latest attempt was that of a server which is too old for the target.
-fn was_left_by_older_server() -> SimpleExpr {
-    let is_claimed = Expr::col("claimed").is(Expr::custom_keyword("TRUE"));
-    let error: Expr = Func::coalesce([Expr::col("error"), "".into()]).into();
-    error.eq(UNKNOWN_TO_0_3).and(is_claimed.not())
-}
-
-/// Takes back what such an attempt has counted. Otherwise the target would show as failing, and lose notifications.
-async fn discount_older_server(tx: &mut Conn, target: Uuid) -> Result<(), DbError> {
-    let reset_target = Query::update()
-        .table(TARGETS)
-        .value("failing", Expr::col("failures").gt(1))
-        .value("error", None::<String>)
-        .and_where(Expr::col("id").eq(target.to_string()))
-        .and_where(was_left_by_older_server())
-        .take();
-    if tx.execute(&reset_target).await? == 1 {
-        let is_target = Expr::col("target_id").eq(target.to_string());
-        tx.execute(&Query::update().table(OUTBOX).value("failures", 0_i64).and_where(is_target).take())
-            .await?;
-    }
-    Ok(())
+    Expr::col("due_at").lte(now()).or(is_clock_set_back).or(is_called)
 }
 
 /// Starts a query of a target's messages, oldest first.
@@ -260,7 +232,6 @@ impl RetryableWrite for ClaimTarget {
         if self.needs_message && tx.fetch_ints(OUTBOX, &oldest).await?.is_empty() {
             return Ok(None);
         }
-        discount_older_server(tx, self.target).await?;
         let is_target = || Expr::col("id").eq(self.target.to_string());
         let until = tx.engine().now(self.clock_offset).add(micros(self.duration));
         let update = Query::update()

@@ -1,10 +1,13 @@
-//! Whether this program can use a database, judged by the migrations that the database records.
+//! Whether this program can use a database, judged by its migrations and the version that it names.
 
+use std::collections::BTreeMap;
+
+use apelora_status::VERSION;
 use sea_query::{Expr, ExprTrait, Query};
 
-use super::ironic_database;
-use super::migrations::{CHECKSUMS_SINCE, LATEST, MIGRATIONS};
+use super::migrations::{CHECKSUMS_SINCE, LATEST, MIGRATIONS, Migration, ONE_VERSION_SINCE};
 use super::table_sql::{ColumnDef, add_column};
+use super::{active_version, ironic_database};
 use crate::engine::{Conn, DbError};
 use crate::node_column::SqlType::{Int, Varchar};
 use crate::{CellKind, ConnectError, Engine, SchemaStatus};
@@ -20,14 +23,6 @@ pub(super) fn add_columns(engine: Engine) -> Vec<String> {
     columns.iter().map(|column| add_column(engine, TABLE, column)).collect()
 }
 
-/// A row of the table of migrations.
-struct Applied {
-    version: u64,
-    /// The oldest program that the migration allows.
-    usable_from: u64,
-    checksum: Option<String>,
-}
-
 /// Reads the schema version, which is 0 without a schema.
 pub(super) async fn current(conn: &mut Conn) -> Result<u32, DbError> {
     if !ironic_database::has_table(conn, TABLE).await? {
@@ -39,34 +34,28 @@ pub(super) async fn current(conn: &mut Conn) -> Result<u32, DbError> {
     Ok(versions.first().map_or(0, |version| u32::try_from(*version).unwrap_or(u32::MAX)))
 }
 
-async fn applied(conn: &mut Conn) -> Result<Vec<Applied>, DbError> {
-    let select =
-        Query::select().columns(["version", "additive", "usable_from", "checksum"]).from(TABLE).take();
-    let kinds = [CellKind::Int, CellKind::Bool, CellKind::Int, CellKind::Text];
-    let rows = conn.fetch_rows(TABLE, &select, &kinds).await?;
-    rows.map(|mut row| {
-        let (version, is_additive) = (row.count()?, row.bool());
-        let usable_from = row.opt_count().unwrap_or(if is_additive { 0 } else { version });
-        Ok(Applied { version, usable_from, checksum: row.opt_text() })
-    })
-    .collect()
+/// Returns the first migration whose stored checksum differs from this program's.
+async fn altered(conn: &mut Conn) -> Result<Option<u32>, DbError> {
+    let select = Query::select().columns(["version", "checksum"]).from(TABLE).take();
+    let rows = conn.fetch_rows(TABLE, &select, &[CellKind::Int, CellKind::Text]).await?;
+    let stored: BTreeMap<u64, String> =
+        rows.filter_map(|mut row| row.opt_count().zip(row.opt_text())).collect();
+    let is_altered = |migration: &&Migration| {
+        stored.get(&migration.version.into()).is_some_and(|checksum| *checksum != migration.checksum())
+    };
+    Ok(MIGRATIONS.iter().find(is_altered).map(|migration| migration.version))
 }
 
 /// Compares the database's migrations with this program's.
 pub(crate) async fn status(conn: &mut Conn) -> Result<SchemaStatus, DbError> {
     let found = current(conn).await?;
-    let applied = if found >= CHECKSUMS_SINCE { applied(conn).await? } else { Vec::new() };
-    let altered = MIGRATIONS.iter().find(|migration| {
-        let row = applied.iter().find(|row| row.version == u64::from(migration.version));
-        row.and_then(|row| row.checksum.as_ref()).is_some_and(|stored| *stored != migration.checksum())
-    });
-    let altered = altered.map(|migration| migration.version);
-    let usable = found >= LATEST
-        && altered.is_none()
-        && applied.iter().all(|row| row.usable_from <= u64::from(LATEST));
+    let altered = if found >= CHECKSUMS_SINCE { altered(conn).await? } else { None };
+    let has_version = found >= ONE_VERSION_SINCE && found != UNFINISHED_COPY;
+    let version = if has_version { active_version::read(conn).await? } else { None };
+    let usable = found >= LATEST && altered.is_none() && version == Some(active_version::own_version());
     let backfill_due = usable && backfill_due(conn).await?;
     let adopted = ironic_database::revision(conn).await?.is_some();
-    Ok(SchemaStatus { current: found, required: LATEST, usable, adopted, backfill_due, altered })
+    Ok(SchemaStatus { current: found, required: LATEST, usable, adopted, backfill_due, altered, version })
 }
 
 async fn backfill_due(conn: &mut Conn) -> Result<bool, DbError> {
@@ -86,6 +75,7 @@ impl SchemaStatus {
             adopted: false,
             backfill_due: false,
             altered: None,
+            version: None,
         }
     }
 
@@ -94,8 +84,13 @@ impl SchemaStatus {
         self.current == UNFINISHED_COPY
     }
 
+    /// Whether a newer version of Apelora has taken the database over.
+    pub fn is_newer(&self) -> bool {
+        self.version > Some(active_version::own_version())
+    }
+
     /// Fails if the database is an unfinished copy, or was built by other statements than this program's.
-    pub(super) fn check_origin(&self, database: &str) -> Result<(), ConnectError> {
+    pub(crate) fn check_origin(&self, database: &str) -> Result<(), ConnectError> {
         if self.is_unfinished_copy() {
             return Err(ConnectError::Schema(format!(
                 "the database {database} is an unfinished copy. Run `apelora db copy` again, from the same source"
@@ -111,23 +106,26 @@ impl SchemaStatus {
     /// Fails if this program cannot use the schema. The error tells the operator what to do.
     pub(crate) fn check(&self, database: &str) -> Result<(), ConnectError> {
         self.check_origin(database)?;
-        let Self { current: found, required: wanted, usable, adopted, .. } = self;
-        if *usable {
-            return Ok(());
-        }
-        Err(ConnectError::Schema(match found {
-            0 if *adopted => format!(
+        let Self { current: found, required: wanted, .. } = self;
+        Err(ConnectError::Schema(match &self.version {
+            _ if self.usable => return Ok(()),
+            _ if *found == 0 && self.adopted => format!(
                 "the database {database} of an Ironic has no tables of Apelora. If that Ironic keeps running, run: apelora \
                  adopt. If Apelora replaces it, run: apelora db upgrade"
             ),
-            0 => format!("the database {database} has no schema yet. Run: apelora db upgrade"),
-            older if older < wanted => format!(
-                "the database {database} has schema version {found}, this program needs {wanted}. \
-                 Run: apelora db upgrade"
+            _ if *found == 0 => format!("the database {database} has no schema yet. Run: apelora db upgrade"),
+            Some(version) if self.is_newer() => format!(
+                "the database {database} belongs to Apelora {version}, which is newer than this {VERSION}. Install that \
+                 version, or restore a backup from before the upgrade"
             ),
+            Some(version) if found >= wanted => format!(
+                "the database {database} belongs to Apelora {version}, and this is {VERSION}. Run: apelora db upgrade"
+            ),
+            None if found >= wanted => {
+                format!("the upgrade of the database {database} is unfinished. Run: apelora db upgrade")
+            }
             _ => format!(
-                "the database {database} has schema version {found}, newer than the {wanted} of this program, \
-                 and it does not allow so old a program. Run a newer apelora"
+                "the database {database} has schema version {found}, this program needs {wanted}. Run: apelora db upgrade"
             ),
         }))
     }

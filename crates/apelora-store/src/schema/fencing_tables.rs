@@ -6,8 +6,8 @@ use super::table_sql::{AutoIncrementKey, ColumnDef, TableDef, add_column, create
 use crate::Engine;
 use crate::node_column::SqlType::{BigInt, Bool, Int, LongText, Text, Varchar};
 
-/// The name that identifies the only row of the leader lease table.
-pub(crate) const LEASE_NAME: &str = "supervisor";
+/// The first name of the only row of the leader lease table. An upgrade replaces it with the version.
+const LEASE_NAME: &str = "supervisor";
 
 /// An auto-increment primary key whose values are never reused.
 pub(super) const SEQ: Option<AutoIncrementKey> =

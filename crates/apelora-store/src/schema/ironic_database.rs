@@ -165,7 +165,7 @@ pub(crate) fn ironics_entry_table_error(database: &str) -> ConnectError {
     ))
 }
 
-pub(super) async fn has_table(conn: &mut Conn, name: &str) -> Result<bool, DbError> {
+pub(crate) async fn has_table(conn: &mut Conn, name: &str) -> Result<bool, DbError> {
     Ok(tables(conn).await?.iter().any(|t| t == name))
 }
 

@@ -4,20 +4,19 @@ use sha2::{Digest as _, Sha256};
 
 use super::table_sql::create_tables;
 use super::{
-    compatibility, core_tables, fencing_tables, former_nodes, hold_tables, message_tables, sharing_tables,
-    user_table,
+    compatibility, core_tables, fencing_tables, former_nodes, hold_tables, message_tables, old_rows,
+    sharing_tables, user_table,
 };
 use crate::Engine;
 use crate::engine::Sql;
 
 /// One migration. Its statements are idempotent, so an interrupted migration is simply repeated.
+///
+/// A new one only adds and fills in, because the previous version uses the database until [`super::active_version`]
+/// switches, and for good if the migration fails.
 pub(super) struct Migration {
     pub(super) version: u32,
     pub(super) name: &'static str,
-    /// The oldest program that may start after this migration, by the schema version that it was built for.
-    ///
-    /// If no older program may, this is `version`. Programs before version 13 never skip more than one version.
-    pub(super) usable_from: u32,
     pub(super) statements: fn(Engine) -> Vec<String>,
 }
 
@@ -40,19 +39,16 @@ pub(super) const MIGRATIONS: &[Migration] = &[
     Migration {
         version: 1,
         name: "nodes and their history",
-        usable_from: 0,
         statements: |engine| create_tables(engine, &[core_tables::nodes(), core_tables::node_history()]),
     },
     Migration {
         version: 2,
         name: "maintenance entries",
-        usable_from: 1,
         statements: |engine| core_tables::node_maintenance().create_statements(engine),
     },
     Migration {
         version: 3,
         name: "audit, history authors, changes and the pin",
-        usable_from: 2,
         statements: |engine| {
             let tables = [
                 core_tables::history_author(),
@@ -73,49 +69,37 @@ pub(super) const MIGRATIONS: &[Migration] = &[
     Migration {
         version: 4,
         name: "the leader lease, members, fence records and proofs",
-        usable_from: 3,
         statements: fencing_tables::create,
     },
     Migration {
         version: 5,
         name: "indexes behind the filters of the audit trail",
-        usable_from: 4,
         statements: core_tables::audit_filters,
     },
     Migration {
         version: 6,
         name: "which hardware a member is, its last heartbeat, its boot, its node, and the cluster itself",
-        usable_from: 5,
         statements: fencing_tables::add_identities,
     },
-    Migration {
-        version: 7,
-        name: "repairs next to a running Ironic",
-        usable_from: 6,
-        statements: core_tables::repairs,
-    },
+    Migration { version: 7, name: "repairs next to a running Ironic", statements: core_tables::repairs },
     Migration {
         version: 8,
         name: "the states that members had",
-        usable_from: 7,
         statements: |engine| fencing_tables::member_state().create_statements(engine),
     },
     Migration {
         version: 9,
         name: "when and where a restart moved its instance",
-        usable_from: 8,
         statements: fencing_tables::add_restart_moves,
     },
     Migration {
         version: 10,
         name: "shutdown locks, and the input of the decision behind each fence record",
-        usable_from: 9,
         statements: fencing_tables::add_shutdown_locks_and_worlds,
     },
     Migration {
         version: 11,
         name: "the workers, and messages to people",
-        usable_from: 10,
         statements: |engine| {
             let mut statements = create_tables(engine, &[fencing_tables::worker()]);
             statements.push(fencing_tables::add_kept_node(engine));
@@ -126,51 +110,48 @@ pub(super) const MIGRATIONS: &[Migration] = &[
     Migration {
         version: 12,
         name: "references of holds, a power lock for each person, and scheduled windows",
-        usable_from: 11,
         statements: hold_tables::add_references_and_windows,
     },
     Migration {
         version: 13,
         name: "checksums of migrations, and the nodes that members were bound to by name",
-        usable_from: 12,
         statements: |engine| [compatibility::add_columns(engine), former_nodes::carry_over(engine)].concat(),
     },
     Migration {
         version: 14,
         name: "the switch that enables and disables protection",
-        usable_from: 13,
         statements: |engine| vec![fencing_tables::add_switch(engine)],
     },
     Migration {
         version: 15,
         name: "members that may run instances twice, and those whose hardware is unread",
-        usable_from: 14,
         statements: fencing_tables::add_double_runs,
     },
     Migration {
         version: 16,
         name: "the version of the shared configuration, and the reports of its hosts",
-        usable_from: 14,
         statements: sharing_tables::create,
     },
-    Migration { version: 17, name: "the names of users", usable_from: 14, statements: user_table::create },
+    Migration { version: 17, name: "the names of users", statements: user_table::create },
     Migration {
         version: 18,
         name: "the pauses of targets, and the calls that end them",
-        usable_from: 14,
         statements: message_tables::add_pauses,
     },
     Migration {
         version: 19,
         name: "the outages that have not ended",
-        usable_from: 14,
         statements: |engine| vec![fencing_tables::add_outages(engine)],
     },
     Migration {
         version: 20,
         name: "the newest sign of whether a member has a valve",
-        usable_from: 14,
         statements: fencing_tables::add_valve_signs,
+    },
+    Migration {
+        version: ONE_VERSION_SINCE,
+        name: "one shape for the rows of all releases",
+        statements: old_rows::fill_in,
     },
 ];
 
@@ -180,8 +161,11 @@ pub(super) const ENTRIES_SINCE: u32 = 2;
 /// The first schema version that supports sharing the database with a running Ironic.
 pub(crate) const REPAIRS_SINCE: u32 = 7;
 
-/// The first schema version that stores the checksum and `usable_from` of each migration.
+/// The first schema version that stores the checksum of each migration.
 pub(super) const CHECKSUMS_SINCE: u32 = 13;
+
+/// The first schema version whose database names the one version of Apelora that may use it.
+pub(super) const ONE_VERSION_SINCE: u32 = 21;
 
 /// The newest schema version that this program knows.
 pub(super) const LATEST: u32 = MIGRATIONS.len() as u32;
@@ -201,30 +185,25 @@ pub(super) fn database_time(engine: Engine, plus_secs: u32) -> String {
 
 /// Returns the idempotent statements that record `migration` as applied. The last one adds its row.
 pub(super) fn record(engine: Engine, migration: &Migration) -> Vec<Sql> {
-    let Migration { version, name, usable_from, .. } = migration;
-    // Programs before version 13 read only this column.
-    let additive = match (engine, usable_from < version) {
-        (Engine::Postgres, value) => value.to_string(),
-        (_, value) => u8::from(value).to_string(),
-    };
+    let Migration { version, name, .. } = migration;
     let mut statements = Vec::new();
     if *version == CHECKSUMS_SINCE {
         statements.extend(MIGRATIONS.iter().filter(|earlier| earlier.version < *version).map(|earlier| {
             format!(
-                "UPDATE apelora_migration SET usable_from = {}, checksum = '{}' WHERE version = {}",
-                earlier.usable_from,
+                "UPDATE apelora_migration SET checksum = '{}' WHERE version = {}",
                 earlier.checksum(),
                 earlier.version
             )
         }));
     }
     let (columns, values) = match *version >= CHECKSUMS_SINCE {
-        true => (", usable_from, checksum", format!(", {usable_from}, '{}'", migration.checksum())),
+        true => (", checksum", format!(", '{}'", migration.checksum())),
         false => ("", String::new()),
     };
+    // Releases before 0.5 refuse a schema with a newer migration that is not `additive`.
     statements.push(format!(
         "INSERT INTO apelora_migration (version, name, additive, applied_at{columns}) \
-         SELECT {version}, '{name}', {additive}, {}{values} \
+         SELECT {version}, '{name}', FALSE, {}{values} \
          WHERE NOT EXISTS (SELECT 1 FROM apelora_migration WHERE version = {version})",
         database_time(engine, 0),
     ));
@@ -236,7 +215,6 @@ const _: () = {
     let mut i = 0;
     while i < MIGRATIONS.len() {
         assert!(MIGRATIONS[i].version as usize == i + 1);
-        assert!(MIGRATIONS[i].usable_from <= MIGRATIONS[i].version);
         i += 1;
     }
 };
@@ -244,6 +222,21 @@ const _: () = {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The previous version goes on if a migration fails halfway, and its hosts keep using the database afterwards.
+    #[test]
+    fn a_migration_only_adds_and_fills_in() {
+        let later = MIGRATIONS.iter().filter(|migration| migration.version >= ONE_VERSION_SINCE);
+        for statement in later.flat_map(|migration| (migration.statements)(Engine::MariaDb)) {
+            let is_optional = !statement.contains("NOT NULL") || statement.contains("DEFAULT");
+            let adds_column =
+                statement.starts_with("ALTER TABLE") && statement.contains(" ADD COLUMN ") && is_optional;
+            let adds = ["CREATE TABLE", "CREATE INDEX", "INSERT", "UPDATE"]
+                .iter()
+                .any(|verb| statement.starts_with(verb));
+            assert!(adds || adds_column, "{statement}");
+        }
+    }
 
     /// Databases store these checksums and refuse a program that has others. Only ever add to the list.
     #[test]

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use super::migrations::{self, MIGRATIONS, Migration};
 use super::table_sql::{create_tables, created_table};
-use super::{compatibility, core_tables, ironic_database, run_change, thaw_audit};
+use super::{
+    active_version, compatibility, core_tables, former_nodes, ironic_database, run_change, thaw_audit,
+};
 use crate::engine::{Conn, DbError, ErrorClass, Pools, Sql};
 use crate::{ConnectError, Engine, random};
 
@@ -19,8 +21,8 @@ const LOCK_ATTEMPTS: u32 = 4 * (LOCK_SECS + 30);
 /// SQLite's error message for a column that already exists.
 const DUPLICATE_COLUMN: &str = "duplicate column name";
 
-/// Applies the missing migrations up to version `up_to`, or all of them if `up_to` is `None`. Does nothing if
-/// the schema is up to date.
+/// Applies the missing migrations up to version `up_to`, or all of them if `up_to` is `None`. After the last
+/// one, it hands the database to this version. Does nothing if that is done already.
 pub(crate) async fn upgrade(pools: &Pools, up_to: Option<u32>, database: &str) -> Result<(), ConnectError> {
     let up_to = up_to.unwrap_or(migrations::LATEST);
     let mut conn = pools.writer(None).await?;
@@ -29,7 +31,11 @@ pub(crate) async fn upgrade(pools: &Pools, up_to: Option<u32>, database: &str) -
         thaw_audit(&mut conn).await?;
     }
     ironic_database::check_tables(&mut conn, database).await?;
-    compatibility::status(&mut conn).await?.check_origin(database)?;
+    let status = compatibility::status(&mut conn).await?;
+    status.check_origin(database)?;
+    if status.is_newer() {
+        return status.check(database);
+    }
     if is_at_version(&mut conn, up_to).await? {
         return Ok(());
     }
@@ -49,7 +55,7 @@ pub(crate) async fn upgrade(pools: &Pools, up_to: Option<u32>, database: &str) -
             match result {
                 Ok(true) => return Ok(()),
                 Ok(false) => tracing::warn!("another process took over the upgrade; checking its result"),
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(error),
             }
         }
         tokio::time::sleep(LOCK_POLL_INTERVAL).await;
@@ -70,11 +76,19 @@ async fn upgrade_sqlite(mut conn: Conn, up_to: u32) -> Result<(), ConnectError> 
     for migration in pending(current, up_to) {
         apply(&mut conn, migration).await?;
     }
+    if up_to >= migrations::LATEST {
+        active_version::switch(&mut conn).await?;
+    }
     conn.commit().await.map_err(ConnectError::from)
 }
 
 /// Applies migrations under the upgrade lock. Returns `false` if another process took the lock over.
-async fn upgrade_server(pools: &Pools, lock: &mut Conn, holder: &str, up_to: u32) -> Result<bool, DbError> {
+async fn upgrade_server(
+    pools: &Pools,
+    lock: &mut Conn,
+    holder: &str,
+    up_to: u32,
+) -> Result<bool, ConnectError> {
     let current = compatibility::current(lock).await?;
     let is_ironics = ironic_database::revision(lock).await?.is_some();
     for migration in pending(current, up_to) {
@@ -108,11 +122,17 @@ async fn upgrade_server(pools: &Pools, lock: &mut Conn, holder: &str, up_to: u32
             tracing::info!(version = migration.version, name = migration.name, "migration applied");
         }
     }
+    if up_to >= migrations::LATEST {
+        active_version::switch(lock).await?;
+    }
     Ok(true)
 }
 
-/// Returns the statements of a migration. Ironic's own tables get nothing, not even an index that they lack.
-async fn statements(conn: &mut Conn, migration: &Migration) -> Result<Vec<String>, DbError> {
+/// Returns the statements of a migration, if it may run. Ironic's own tables get nothing, not even an index that they lack.
+async fn statements(conn: &mut Conn, migration: &Migration) -> Result<Vec<String>, ConnectError> {
+    if migration.version == migrations::ONE_VERSION_SINCE {
+        former_nodes::check(conn).await?;
+    }
     let is_left_to_ironic = migration.version < migrations::ENTRIES_SINCE
         && ironic_database::revision(conn).await?.is_some()
         && ironic_database::has_table(conn, "node_history").await?;
@@ -138,7 +158,7 @@ pub(crate) fn seeded_tables() -> Vec<String> {
     statements.filter_map(seeded).collect()
 }
 
-async fn apply(conn: &mut Conn, migration: &Migration) -> Result<(), DbError> {
+async fn apply(conn: &mut Conn, migration: &Migration) -> Result<(), ConnectError> {
     for statement in statements(conn, migration).await? {
         match conn.run(statement).await {
             // SQLite has no `ADD COLUMN IF NOT EXISTS`.
@@ -147,7 +167,7 @@ async fn apply(conn: &mut Conn, migration: &Migration) -> Result<(), DbError> {
             result => result?,
         }
     }
-    record(conn, migration).await
+    Ok(record(conn, migration).await?)
 }
 
 async fn record(conn: &mut Conn, migration: &Migration) -> Result<(), DbError> {
@@ -162,7 +182,9 @@ fn pending(current: u32, up_to: u32) -> impl Iterator<Item = &'static Migration>
 }
 
 async fn is_at_version(conn: &mut Conn, up_to: u32) -> Result<bool, DbError> {
-    Ok(compatibility::current(conn).await? >= up_to)
+    Ok(compatibility::current(conn).await? >= up_to
+        && (up_to < migrations::LATEST
+            || active_version::read(conn).await? >= Some(active_version::own_version())))
 }
 
 /// Creates the migration table and the migration lock table.

@@ -47,7 +47,9 @@ async fn fill(lab: &Lab) {
         for (row, text) in TEXTS.iter().enumerate() {
             let value = |column: &String| match column.split(' ').collect::<Vec<_>>()[..] {
                 [_, _, "0"] if row == 1 => "NULL".to_owned(),
-                ["name", ..] if row == 0 && table == "apelora_leader_lease" => "'supervisor'".to_owned(),
+                ["name", ..] if row == 0 && table == "apelora_leader_lease" => {
+                    format!("'{}'", apelora_status::VERSION)
+                }
                 ["holder", ..] if row == 0 => "'00000000-0000-0000-0000-000000000001'".to_owned(),
                 [_, "INTEGER", _] => (row * 7 + 1).to_string(),
                 [_, "BOOLEAN", _] => (row % 2).to_string(),

@@ -22,6 +22,7 @@ mod leader;
 mod messages;
 mod paging;
 
+mod released;
 mod repair;
 mod retention;
 mod schema;

@@ -229,7 +229,7 @@ on_every_engine!(
 
 on_every_engine!(
     #[tokio::test]
-    async fn a_call_ends_no_pause_of_an_older_program(lab: SharedLab) {
+    async fn a_call_ends_no_pause_that_was_stored_before_schema_18(lab: SharedLab) {
         let store = lab.store().await;
         let a = add_target(&store, "a", true).await;
         queue(&store, &[&a], &["first"]).await;
@@ -293,28 +293,5 @@ on_every_engine!(
             lab.number("SELECT COUNT(*) FROM apelora_audit WHERE action = 'notify.message.delivered'").await,
             2
         );
-    }
-);
-
-on_every_engine!(
-    #[tokio::test]
-    async fn an_attempt_of_a_server_that_is_too_old_delays_and_drops_nothing(lab: SharedLab) {
-        let store = lab.store().await;
-        let a = add_target(&store, "a", true).await;
-        queue(&store, &[&a], &["first"]).await;
-        let error = "the target cannot be read from the database; upgrade all Apelora servers";
-        let rejected = Some(oldest(&store, &a).await.seq);
-        let old = claim(&store, &a).await.unwrap();
-        store
-            .record_attempt(&old, &AttemptResult { error: Some(error.to_owned()), rejected, ..failed() })
-            .await
-            .unwrap();
-        assert!(target(&store, "a").await.is_due);
-
-        let new = claim(&store, &a).await.unwrap();
-        let now = target(&store, "a").await;
-        assert_eq!((now.is_due, now.failing, oldest(&store, &a).await.rejections), (false, false, 0));
-        store.record_attempt(&new, &failed()).await.unwrap();
-        assert!(!target(&store, "a").await.is_due);
     }
 );

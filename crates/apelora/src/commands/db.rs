@@ -7,12 +7,10 @@ mod place;
 mod restore;
 mod restore_file;
 mod taken_back;
+mod upgrade;
 
-use std::cmp::Ordering;
-
-use apelora_fencing::MemberName;
 use apelora_store::{
-    BackfillProgress, BackfillReport, Contradictions, EntryNode, NodeSample, SchemaStatus, Store, StoreError,
+    BackfillProgress, BackfillReport, Contradictions, NodeSample, SchemaStatus, Store, StoreError,
 };
 use serde_json::{Value, json};
 
@@ -31,7 +29,7 @@ pub(super) const BACKFILL_BATCH: u32 = 100;
 
 pub(super) fn run(command: DbCommand, environment: EnvVars) -> Result<(), CommandError> {
     match command {
-        DbCommand::Upgrade(args) => execute(args, environment, upgrade),
+        DbCommand::Upgrade(args) => upgrade::run(args, environment),
         DbCommand::Status(args) => execute(args, environment, status),
         DbCommand::Backfill(args) => execute(args, environment, backfill),
         DbCommand::Backup(args) => backup::run(args, environment),
@@ -50,37 +48,6 @@ pub(super) fn execute(
     let (config, _) = args.config.load_for_database(environment)?;
     logging::init(&config.log);
     system::single_thread_runtime()?.block_on(action(&config, args.output.format))
-}
-
-async fn upgrade(config: &DatabaseOptions, format: Format) -> Result<(), CommandError> {
-    let store_config = config.database.store_config();
-    let before = Store::status(&store_config).await?;
-    let mut after = Store::upgrade(&store_config).await?;
-    let report = if after.backfill_due {
-        let report = backfill_and_close(Store::connect(&store_config).await?, config).await?;
-        after = Store::status(&store_config).await?;
-        Some(report)
-    } else {
-        None
-    };
-    let mut text = if before.current == after.current {
-        format!("The schema is already at version {}.", after.current)
-    } else {
-        format!("The schema was upgraded from version {} to {}.", before.current, after.current)
-    };
-    if let Some(report) = &report {
-        text.push('\n');
-        text.push_str(&report_text(report));
-    }
-    let former = if after.usable { Store::former_nodes(&store_config).await? } else { Vec::new() };
-    text.push_str(&former_nodes_text(&former));
-    let json = json!({
-        "schema_before": before.current,
-        "schema": status_json(&after),
-        "backfill": report.as_ref().map(report_json),
-        "former_nodes": former_nodes_json(&former),
-    });
-    print(format, &text, &json)
 }
 
 async fn status(config: &DatabaseOptions, format: Format) -> Result<(), CommandError> {
@@ -103,9 +70,6 @@ async fn status(config: &DatabaseOptions, format: Format) -> Result<(), CommandE
         let writes = problem.as_ref().map_or("succeed".to_owned(), |problem| format!("fail: {problem}"));
         text.push_str(&format!("\nwrites          {writes}"));
         json["write_problem"] = problem.into();
-        let former = Store::former_nodes(&store_config).await?;
-        text.push_str(&former_nodes_text(&former));
-        json["former_nodes"] = former_nodes_json(&former);
     }
     print(format, &text, &json)
 }
@@ -166,22 +130,28 @@ impl ProgressThrottle {
 }
 
 fn status_text(status: &SchemaStatus, database: &str) -> String {
-    let SchemaStatus { current: found, required: wanted, usable, adopted, backfill_due, altered } = *status;
-    let state = match found.cmp(&wanted) {
-        Ordering::Equal => "up to date",
-        Ordering::Less if found == 0 => "none yet; run `apelora db upgrade`",
-        Ordering::Less if usable => "usable; `apelora db upgrade` brings it up to date",
-        Ordering::Less => "too old; run `apelora db upgrade`",
-        Ordering::Greater if status.is_unfinished_copy() => "an unfinished copy; run `apelora db copy` again",
-        Ordering::Greater if usable => "newer than this program, which can still work with it",
-        Ordering::Greater => "newer than this program; use the version of Apelora that made it",
+    let SchemaStatus {
+        current: found,
+        required: wanted,
+        usable,
+        adopted,
+        backfill_due,
+        altered,
+        ref version,
+    } = *status;
+    let state = match version {
+        _ if usable => "up to date".to_owned(),
+        _ if found == 0 => "none yet; run `apelora db upgrade`".to_owned(),
+        _ if status.is_unfinished_copy() => "an unfinished copy; run `apelora db copy` again".to_owned(),
+        Some(version) if status.is_newer() => {
+            format!("belongs to the newer Apelora {version}; install that version")
+        }
+        Some(version) => format!("belongs to Apelora {version}; run `apelora db upgrade`"),
+        None => "too old; run `apelora db upgrade`".to_owned(),
     };
-    let state = altered.map_or_else(
-        || state.to_owned(),
-        |version| {
-            format!("migration {version} has another checksum; use the build of Apelora that applied it")
-        },
-    );
+    let state = altered.map_or(state, |version| {
+        format!("migration {version} has another checksum; use the build of Apelora that applied it")
+    });
     let nodes = match (adopted, found) {
         (true, _) => "a table of the Bare Metal service, adopted",
         (false, 0) => "none yet",
@@ -217,30 +187,6 @@ fn contradictions_text(found: &Contradictions) -> String {
     format!("\nflags           {summary}{text}")
 }
 
-/// Lists the members whose binding by name the upgrade could not keep, with the remedy. Empty if there is none.
-fn former_nodes_text(former: &[(MemberName, EntryNode)]) -> String {
-    if former.is_empty() {
-        return String::new();
-    }
-    let mut text =
-        "\n\nThese members are no longer bound to the nodes that an older version found by name:".to_owned();
-    for (member, node) in former {
-        let cause = match (&node.owner, &node.lessee) {
-            (Some(_), _) => "the node has an owner",
-            (None, Some(_)) => "the node has a lessee",
-            (None, None) => "the member has another node by now",
-        };
-        text.push_str(&format!("\n  {member}  \"node\": \"{}\"  ({cause})", node.uuid));
-    }
-    text + "\nHolds and power locks on these nodes still count, but a failure gives them no fault entry.\n\
-            If a node is that server, add its \"node\" to the member's entry in the BMC map."
-}
-
-fn former_nodes_json(former: &[(MemberName, EntryNode)]) -> Value {
-    let row = |(member, node): &(MemberName, EntryNode)| json!({"member": member.as_str(), "node_uuid": node.uuid, "owner": node.owner, "lessee": node.lessee});
-    former.iter().map(row).collect()
-}
-
 fn status_json(status: &SchemaStatus) -> Value {
     json!({
         "found": status.current,
@@ -249,6 +195,7 @@ fn status_json(status: &SchemaStatus) -> Value {
         "adopted": status.adopted,
         "backfill_due": status.backfill_due,
         "altered_migration": status.altered,
+        "version": status.version.as_ref().map(ToString::to_string),
     })
 }
 
@@ -336,19 +283,25 @@ mod tests {
 
     #[test]
     fn a_status_says_what_to_run() {
-        let status = |found, usable| SchemaStatus {
-            current: found,
-            required: 3,
-            usable,
-            adopted: false,
-            backfill_due: false,
-            altered: None,
-        };
-        let text = |found, usable| status_text(&status(found, usable), "sqlite://a.db");
-        assert!(text(3, true).contains("3 of 3: up to date"));
-        assert!(text(2, true).contains("2 of 3: usable; `apelora db upgrade`"));
-        assert!(text(1, false).contains("1 of 3: too old; run `apelora db upgrade`"));
-        assert!(text(0, false).contains("0 of 3: none yet; run `apelora db upgrade`"));
-        assert!(text(4, false).contains("4 of 3: newer than this program"));
+        for (current, version, usable, expected) in [
+            (3, Some(apelora_status::VERSION), true, "3 of 3: up to date"),
+            (3, Some("0.0.1"), false, "3 of 3: belongs to Apelora 0.0.1; run `apelora db upgrade`"),
+            (1, None, false, "1 of 3: too old; run `apelora db upgrade`"),
+            (0, None, false, "0 of 3: none yet; run `apelora db upgrade`"),
+            (4, Some("99.0.0"), false, "4 of 3: belongs to the newer Apelora 99.0.0"),
+        ] {
+            let version = version.map(|text| text.parse().unwrap());
+            let status = SchemaStatus {
+                current,
+                required: 3,
+                usable,
+                adopted: false,
+                backfill_due: false,
+                altered: None,
+                version,
+            };
+            let text = status_text(&status, "sqlite://a.db");
+            assert!(text.contains(expected), "{text}");
+        }
     }
 }

@@ -92,23 +92,15 @@ async fn a_restore_is_noted_and_a_database_that_is_none_is_not_made() {
 }
 
 #[tokio::test]
-async fn upgrade_and_status_name_the_members_whose_binding_is_lost() {
+async fn the_upgrade_names_the_members_whose_binding_is_lost() {
     let dir = folder();
     let database = Database::new(Engine::Sqlite, dir.path()).await;
     database.execute(include_str!("../../../../tests/released/f7d42e4b/database.sql")).await;
     database.execute("UPDATE nodes SET owner = NULL WHERE name IN ('s1', 's2', 's3')").await;
-    let uuid = "d87b2466-43f4-4bac-8cc6-26f79f5a7b26";
-    for verb in ["upgrade", "status"] {
-        let text = run(dir.path(), &[], &["db", verb]).out;
-        assert!(
-            text.contains(&format!("by name:\n  s4  \"node\": \"{uuid}\"  (the node has an owner)\nHolds")),
-            "{text}"
-        );
-        let json = run(dir.path(), &[], &["db", verb, "--format", "json"]).json();
-        let lost =
-            serde_json::json!([{"member": "s4", "node_uuid": uuid, "owner": "platform", "lessee": null}]);
-        assert_eq!(json["former_nodes"], lost);
-    }
+    let upgrade = run(dir.path(), &[], &["db", "upgrade"]);
+    assert_eq!(upgrade.code, 0, "{upgrade:?}");
+    let remedy = r#"If that node is s4, add "node": "d87b2466-43f4-4bac-8cc6-26f79f5a7b26""#;
+    assert!(upgrade.err.contains(remedy) && upgrade.err.matches("If that node").count() == 1, "{upgrade:?}");
 }
 
 #[tokio::test]

@@ -12,16 +12,13 @@ use apelora_fencing::write::{
     Means, NewProof, ProofSource, RecordOutcome, Withdrawal,
 };
 use apelora_fencing::{MemberName, ReasonCode, Way, Write};
-use apelora_sharing::{Head, HostReport, ListedHost, Role};
-use apelora_status::OpenEnum;
-use apelora_status::worker_report::{REPORT_LIFETIME, WorkerReport};
 use apelora_store::{AuditRecord, LeaderHandle, Store};
 use serde_json::Value;
 
 use super::permits::{bar_request, request};
-use super::rig::{commit, config, fail_member, holder, intent, lead, record_id, secs, unsuccessful, watched};
+use super::rig::{commit, config, fail_member, intent, lead, record_id, secs, unsuccessful, watched};
 use super::rows::{instance, trail};
-use crate::lab::{SharedLab, make_node, stamp, system};
+use crate::lab::{SharedLab, make_node};
 
 fn bar_intent(record: RecordId, boot_age: Option<Duration>) -> Write {
     let means = Means::Bar { boot: 4, boot_age };
@@ -74,7 +71,7 @@ on_every_engine!(
             (Way::Bar, "network-lease", &"0".repeat(64))
         );
         assert!(row.status == RecordStatus::Fenced && row.first_off_at.is_none(), "{row:?}");
-        assert_eq!(steps.last().unwrap().kind, OpenEnum::Known(EvidenceTopic::Lease));
+        assert_eq!(steps.last().unwrap().kind, EvidenceTopic::Lease);
 
         let (member, incarnation) = ("a".into(), Incarnation(1));
         let withdrawal = Withdrawal { member, incarnation, contradiction: Contradiction::NewBoot };

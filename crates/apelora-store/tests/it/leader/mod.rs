@@ -21,4 +21,5 @@ mod storm;
 mod switch;
 mod takeover;
 mod upgraded;
+mod versions;
 mod workers;

@@ -316,10 +316,7 @@ on_every_engine!(
                         let replaced = proofs[1].kind == ProofKind::PowerOff
                             && proofs[1].incarnation == Incarnation(incarnation);
                         if replaced {
-                            assert_eq!(
-                                proofs[1].voided,
-                                Some(apelora_status::OpenEnum::Known(VoidReason::Replaced))
-                            );
+                            assert_eq!(proofs[1].voided, Some(VoidReason::Replaced));
                         }
                         replaced
                     }

@@ -13,7 +13,6 @@ use apelora_fencing::write::{
 };
 use apelora_fencing::{ReasonCode, Write};
 use apelora_maintenance::Scope;
-use apelora_status::OpenEnum;
 use apelora_status::text::ReasonText as _;
 use apelora_store::{
     AuditQuery, AuditRecord, Direction, LeaderHandle, OffConfirmation, OperatorWriteError, ProofDetails,
@@ -192,16 +191,13 @@ on_every_engine!(
 
         let (row, seen) = store.fence_record(record).await.unwrap().unwrap();
         assert_eq!((row.status, row.sent, row.readings), (RecordStatus::Fenced, Some(true), (2, 1)));
-        assert_eq!(
-            (row.reason.as_ref().map(OpenEnum::as_str), row.provider.as_str()),
-            (Some("powered_off"), "redfish")
-        );
+        assert_eq!((row.reason.as_deref(), row.provider.as_str()), (Some("powered_off"), "redfish"));
         assert_eq!((row.offline_for, row.members_total, row.members_offline), (secs(35), 4, 1));
         assert_eq!(row.lease_remaining, Duration::from_millis(21_500));
         assert!(row.permit_at.unwrap() >= row.intent_at && row.final_at.unwrap() >= row.permit_at.unwrap());
         // The second Off reading was 4 s after the intent, the first one 1.5 s earlier.
         assert_eq!(row.first_off_at, Some(row.intent_at + Duration::from_millis(2_500)));
-        let seen: Vec<_> = seen.iter().map(|e| (e.kind.as_str(), e.outcome.as_str())).collect();
+        let seen: Vec<_> = seen.iter().map(|e| (<&str>::from(e.kind), e.outcome.as_str())).collect();
         let wanted = [
             ("incus", "offline"),
             ("identity", "opened"),
@@ -216,7 +212,7 @@ on_every_engine!(
         assert!(members[0].row.is_proven_off());
         let proof = members[0].proof.as_ref().unwrap();
         assert_eq!(
-            (proof.kind.known(), proof.record, &proof.voided),
+            (Some(proof.kind), proof.record, &proof.voided),
             (Some(ProofKind::PowerOff), Some(record), &None)
         );
         let changes = "SELECT COUNT(*) FROM apelora_change WHERE kind = 'member' AND subject = 's1'";
@@ -372,12 +368,10 @@ on_every_engine!(
             ("cluster.member.proof_withdrawn", &"On".into())
         );
         let proofs = store.proofs(&ProofQuery { limit: 10, ..ProofQuery::default() }).await.unwrap();
-        let voided: Vec<_> =
-            proofs.iter().map(|p| (p.member.as_str(), p.voided.as_ref().and_then(OpenEnum::known))).collect();
+        let voided: Vec<_> = proofs.iter().map(|p| (p.member.as_str(), p.voided)).collect();
         assert_eq!(voided, [("b", Some(VoidReason::Withdrawn)), ("a", None)]);
     }
 );
-
 
 on_every_engine!(
     #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -432,10 +426,7 @@ on_every_engine!(
         assert!(!is_marked_alive(&store, "a").await);
         let query = ProofQuery { member: Some("a".into()), limit: 10, ..ProofQuery::default() };
         let proofs = store.proofs(&query).await.unwrap();
-        let actual: Vec<_> = proofs
-            .iter()
-            .map(|p| (p.recovery_started, p.voided.as_ref().and_then(OpenEnum::known)))
-            .collect();
+        let actual: Vec<_> = proofs.iter().map(|p| (p.recovery_started, p.voided)).collect();
         assert_eq!(actual, [(true, None), (true, Some(VoidReason::Replaced))]);
         let shown = |proof: &ProofDetails| serde_json::from_str::<Value>(&proof.evidence).unwrap();
         assert_eq!(shown(&proofs[0])["seen_alive"], Value::Null);

@@ -3,13 +3,12 @@
 //! Those programs refused MySQL, so it has no such rows.
 
 use apelora_fencing::Write;
-use apelora_fencing::identity::OwnUuid;
 use apelora_fencing::ids::MemberName;
-use apelora_fencing::write::{Observation, ObservedMember, OnlineDetails};
+use apelora_fencing::write::{Observation, ObservedMember};
 use apelora_store::{NodeColumn, Store};
 
 use super::rig::{commit, config, fail_member, lead, online, uuid, watched};
-use crate::lab::{Lab, SharedLab, add, by_uuid, on_engine, operate, stamp, system};
+use crate::lab::{Lab, SharedLab, by_uuid, on_engine};
 use crate::schema::ironic_schema;
 
 fn node(number: u8) -> String {
@@ -32,46 +31,49 @@ async fn bindings(store: &Store) -> Vec<(String, String)> {
     nodes.filter_map(|(member, own)| Some((member.to_string(), own.node?.uuid))).collect()
 }
 
-async fn reported(lab: &Lab) -> Vec<String> {
-    Store::former_nodes(&lab.config).await.unwrap().iter().map(|(member, _)| member.to_string()).collect()
-}
-
 on_engines!(
     [sqlite, postgres, mariadb_only],
     #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-    async fn a_binding_by_name_is_kept_or_reported_and_no_entry_stops_counting(lab: SharedLab) {
+    async fn a_binding_by_name_is_kept_unless_a_project_has_the_node(lab: SharedLab) {
         Store::upgrade_to(&lab.config, Some(5)).await.unwrap();
         namesakes(&lab, 1, "free", "NULL, NULL").await;
         namesakes(&lab, 2, "leased", "NULL, 'shop'").await;
         namesakes(&lab, 3, "owned", "'shop', NULL").await;
         let store = lab.store().await;
         assert_eq!(bindings(&store).await, [("free".to_owned(), node(1))]);
-        assert_eq!(reported(&lab).await, ["leased", "owned"]);
 
         let leader = lead(&store).await;
         let members = ["free", "leased", "owned"].map(MemberName::from).into();
         let created = leader.ensure_nodes(&members).await.unwrap();
         let names: Vec<_> = created.iter().filter_map(|node| node.name.as_deref()).collect();
         assert_eq!(names, ["member-leased", "member-owned"]);
-        assert_eq!(reported(&lab).await, ["leased", "owned"]);
-        for number in 1..=3 {
-            operate(&store, &node(number), &add("power_lock", None), &system(), &stamp()).await.unwrap();
-        }
-        assert_eq!(store.members_in_maintenance(&members).await.unwrap(), members);
-        assert!(store.persisted(&config()).await.unwrap().members.values().all(|row| row.power_locked));
-
-        // A new board changes the member's links, and must not end the lock.
-        for board in [8, 9] {
-            let details = OnlineDetails { hardware: OwnUuid::Known(uuid(board)), ..OnlineDetails::default() };
-            let seen = Observation { member: "owned".into(), state: ObservedMember::Online(details) };
-            commit(&leader, Write::Observed(vec![seen])).await;
-        }
-        assert!(store.persisted(&config()).await.unwrap().members.values().all(|row| row.power_locked));
-        assert_eq!(reported(&lab).await, ["leased", "owned"]);
 
         commit(&leader, Write::NodeBindings(vec![("owned".into(), Some(uuid(3).to_uuid()))])).await;
         assert!(bindings(&store).await.contains(&("owned".to_owned(), node(3))));
-        assert_eq!(reported(&lab).await, ["leased"]);
+    }
+);
+
+on_engines!(
+    [sqlite, postgres, mariadb_only],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn the_upgrade_ends_no_power_lock(lab: SharedLab) {
+        Store::upgrade_to(&lab.config, Some(5)).await.unwrap();
+        namesakes(&lab, 1, "owned", "'shop', NULL").await;
+        lab.sql(
+            "INSERT INTO node_maintenance (uuid, node_id, type, scope, asserted_by, asserted_by_project, asserted_at) \
+             SELECT uuid, id, 'power_lock', 'system', 'anna', '', '2026-01-03 00:00:00.000000' FROM nodes",
+        )
+        .await;
+        let refusal = Store::upgrade(&lab.config).await.unwrap_err().to_string();
+        assert!(
+            refusal.contains("would end a power lock of owned") && refusal.contains(&node(1)),
+            "{refusal}"
+        );
+        assert_eq!(lab.texts("SELECT name FROM apelora_leader_lease").await, ["supervisor"]);
+
+        lab.sql(&format!("UPDATE apelora_member SET node_uuid = '{}'", node(1))).await;
+        let store = lab.store().await;
+        assert!(store.persisted(&config()).await.unwrap().members.values().all(|row| row.power_locked));
     }
 );
 
@@ -101,7 +103,6 @@ async fn check_lost_binding(lab: SharedLab, was_used_by_name: bool) {
         assert_eq!(lead(&store).await.ensure_nodes(&["lost".into()].into()).await.unwrap(), []);
     }
     assert_eq!(bindings(&store).await, expected);
-    assert_eq!(reported(&lab).await, if was_used_by_name { vec!["moved"] } else { vec![] });
 }
 
 on_engines!(

@@ -60,9 +60,8 @@ impl Recorded {
                 (Cause::Restore, _) =>
                     "HA is disabled, because the backup may lack today's power locks. When you have checked them, run \
                      `apelora enable`.",
-                (Cause::Failover, Some(true)) => "HA stays enabled.",
+                (Cause::Failover, Some(true) | None) => "HA stays enabled.",
                 (Cause::Failover, Some(false)) => "HA stays disabled until `apelora enable`.",
-                (Cause::Failover, None) => "HA stays as it was: each worker follows its setting dry_run.",
             }
         );
         let taken_back =

@@ -19,7 +19,7 @@ fn node_uuid(member: &str) -> String {
     format!("00000000-0000-4000-8000-00000000000{}", &member[1..])
 }
 
-/// Writes the rows that the old programs left: `s1` and `s2` are held, a project owns `s2`, and `s3` is proven off.
+/// Writes the rows that the old programs left: `s1` and `s2` are held, and `s3` is proven off.
 async fn fill(database: &Database) {
     let config = StoreConfig::new(DatabaseUrl::parse(database.url()).unwrap());
     Store::upgrade_to(&config, Some(5)).await.unwrap();
@@ -48,8 +48,7 @@ async fn fill(database: &Database) {
         ));
     }
     rows.push(format!(
-        "UPDATE nodes SET owner = 'shop' WHERE name = 's2'; \
-         UPDATE nodes SET fault = 'power failure' WHERE name = '{VICTIM}'; \
+        "UPDATE nodes SET fault = 'power failure' WHERE name = '{VICTIM}'; \
          UPDATE apelora_member SET fault_incarnation = 1, fault_ref = '{PROOF}', fault_state = 'asserted' \
          WHERE member = '{VICTIM}'; \
          INSERT INTO apelora_proof (id, member, incarnation, kind, evidence, at, recovery_started, latest) \
@@ -73,10 +72,7 @@ async fn take_over(engine: Engine) {
     let database = Database::new(engine, folder.path()).await;
     fill(&database).await;
     let upgrade = run(folder.path(), &[], &["db", "upgrade", "--database-url", database.url()]);
-    assert!(
-        upgrade.out.contains(&format!("by name:\n  s2  \"node\": \"{}\"", node_uuid("s2"))),
-        "{upgrade:?}"
-    );
+    assert_eq!(upgrade.code, 0, "{upgrade:?}");
     until("the member to be Offline", async || {
         let (_, member) = cluster.request("s1", "GET", "/1.0/cluster/members/s3", None).await.unwrap()?;
         (member["metadata"]["status"] == "Offline").then_some(())
@@ -109,8 +105,7 @@ async fn take_over(engine: Engine) {
     );
     assert_eq!(entries().await.iter().map(|entry| entry.uuid).collect::<Vec<_>>(), [fault[0].uuid]);
     for (member, own) in store.member_nodes().await.unwrap() {
-        let node = if member.as_str() == "s2" { own.former_node } else { own.node };
-        assert_eq!(node.unwrap().uuid, node_uuid(member.as_str()));
+        assert_eq!(own.node.unwrap().uuid, node_uuid(member.as_str()));
     }
     for member in MEMBERS.into_iter().filter(|member| *member != VICTIM) {
         assert_eq!(site.bmc(member).unwrap().power_off_requests(), 0, "{member}");
