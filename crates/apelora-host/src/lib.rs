@@ -1,8 +1,7 @@
 //! What a host does as root: the configuration that it is [`sharing`], its [`local`] files, and the settings ([`config`]).
 //! It also has the background tasks of `apelora server`: [`cleanup`], [`repair`] and [`outage_notifier`].
 //!
-//! Nothing here parses arguments, prints or asks. Each log line names its target, because users' filters know these
-//! modules as `apelora::…`.
+//! Nothing here parses arguments, prints or asks.
 
 #![expect(missing_docs, reason = "only the program uses this crate")]
 
@@ -23,3 +22,4 @@ pub mod sharing;
 pub mod signals;
 pub mod system;
 pub mod systemd;
+pub mod upgrade;

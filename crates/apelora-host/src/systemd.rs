@@ -7,10 +7,17 @@ use sd_notify::NotifyState;
 /// The returned future waits for `stop`, then tells systemd that the process is stopping.
 pub fn ready_until(stop: impl Future<Output = ()>) -> impl Future<Output = ()> {
     notify(NotifyState::Ready);
+    notify(NotifyState::Status(""));
     async {
         stop.await;
         notify(NotifyState::Stopping);
     }
+}
+
+/// Tells systemd that the process has started but does not work yet. `systemctl status` shows `reason`.
+pub fn stand_by(reason: &str) {
+    notify(NotifyState::Ready);
+    notify(NotifyState::Status(reason));
 }
 
 /// Sends a status notification to systemd. Does nothing if the process does not run under systemd.

@@ -41,7 +41,7 @@ pub struct ListedHost {
     pub is_member: bool,
 }
 
-/// What a host's agent says about itself.
+/// What a host's agent says about itself. Hosts of other versions read it, so fields are only added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HostReport {
@@ -55,6 +55,10 @@ pub struct HostReport {
     pub lacks_shutdown_unit: bool,
     /// Whether it is to run a worker, and is still being set up for that.
     pub is_preparing: bool,
+    /// Whether its package is newer than the replicated database, and its agent is ready to upgrade that.
+    pub awaits_upgrade: bool,
+    /// Why its latest attempt at that has failed.
+    pub upgrade_problem: Option<String>,
     /// The addresses that the network lease could use.
     pub addresses: Vec<HostAddress>,
     /// The name that its operating system has.

@@ -10,6 +10,7 @@ mod head;
 pub mod restore;
 mod roster;
 mod token;
+pub mod upgrade;
 mod version;
 
 pub use catch_up::{Standing, newest_of_use};

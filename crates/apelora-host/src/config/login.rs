@@ -74,10 +74,11 @@ impl SavedLogin {
         };
         let (plain, pin) =
             (format!("http://{}", settings.own_server()), settings.own_server_pin(&installation));
+        let is_forwarded = crate::upgrade::standby::is_forwarding(&installation);
         let login = saved
             .unwrap_or_else(|| Self::at(settings.get("endpoint").unwrap_or_else(|| plain.clone()), root));
         Ok(Some(match pin {
-            Some(_) if login.endpoint == plain => {
+            Some(_) if login.endpoint == plain && !is_forwarded => {
                 Self { endpoint: plain.replacen("http", "https", 1), pin, ..login }
             }
             _ => login,

@@ -40,12 +40,7 @@ pub(super) fn prepare(
 fn take_precautions(socket: &Path, attempt: &Attempt, new_cluster: &str) -> Result<(), CommandError> {
     let config = store_config(socket)?;
     system::single_thread_runtime()?.block_on(async {
-        let schema = Store::status(&config).await?;
-        // The package may have been upgraded without its schema. Only an operator's command changes that.
-        if !schema.usable && attempt.is_forced {
-            Store::upgrade(&config).await?;
-        }
-        let store = Store::connect(&config).await?;
+        let store = Store::connect_to_any_version(&config).await?;
         store.record_failover(&system::stamp(&system::host_name())).await?;
         audit(&store, attempt, Some(new_cluster)).await?;
         store.close().await;

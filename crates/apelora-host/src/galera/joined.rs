@@ -65,7 +65,7 @@ fn end_consent(galera: &Galera, record: &Record) -> Result<Option<Position>, Com
 
 /// Writes the pending audit row, and returns the forks in the audit trail, oldest first.
 async fn exchange_recoveries(record: &Record) -> Result<Vec<Fork>, CommandError> {
-    let store = Store::connect(&store_config(Path::new(SOCKET))?).await?;
+    let store = Store::connect_to_any_version(&store_config(Path::new(SOCKET))?).await?;
     if let Some(attempt) = &record.unaudited {
         audit(&store, attempt, None).await?;
     }

@@ -128,11 +128,10 @@ impl Settings {
 
     /// Loads the settings as the server and the worker will. `toml` is a file with that text.
     pub fn check_services(&self, toml: &Path) -> Result<(), CommandError> {
-        fn check<C: Configuration>(toml: &Path, variables: &str) -> Result<(), CommandError> {
+        fn check<C: Configuration>(toml: &Path, variables: &str) -> Result<C, CommandError> {
             let variables = env_file::parse(variables).variables.into_iter();
             let environment = variables.map(|(name, value)| (name.into(), value.into())).collect();
-            config::load::<C>(&Sources { file: Some(toml.to_owned()), environment, flags: Vec::new() })?;
-            Ok(())
+            Ok(config::load(&Sources { file: Some(toml.to_owned()), environment, flags: Vec::new() })?.0)
         }
         // systemd provides these files only while the service runs.
         let is_credential = |name| self.get(name).is_some_and(|path| path.starts_with("/run/credentials/"));
@@ -140,7 +139,7 @@ impl Settings {
             return Ok(());
         }
         check::<ServerOptions>(toml, &self.server)?;
-        check::<WorkerOptions>(toml, &self.worker)
+        Ok(check::<WorkerOptions>(toml, &self.worker)?.check_dry_run()?)
     }
 
     pub fn texts(&self) -> [&str; 3] {

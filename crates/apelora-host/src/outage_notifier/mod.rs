@@ -97,13 +97,45 @@ impl OutageNotifier {
                     Ok(()) => self.memory.value.check_succeeded(BootClock.boot(), &self.host, stamp),
                     Err(error) => self.check_failed(&error).await,
                 }
-                let due = self.memory.value.begin_attempts(BootClock.boot(), &self.listeners());
-                // A full disk may be the cause of the outage, so this process sends even without a record.
-                self.memory.save();
-                self.deliver(due).await;
+                self.send_due().await;
             }
             sleep(CHECK_INTERVAL).await;
         }
+    }
+
+    /// Like [`Self::run`], while the database belongs to another version. It also notifies if no worker of that runs.
+    pub async fn run_in_standby(&mut self, store: &Store) -> ! {
+        loop {
+            // This version may be unable to read them, and the last copy then stays.
+            if let Ok(targets) = checked(store.targets()).await {
+                self.copy_targets(&targets);
+            }
+            let now = BootClock.boot();
+            match checked(store.activity()).await {
+                Ok(activity) if activity.has_worker => {
+                    self.memory.value.check_succeeded(now, &self.host, stamp)
+                }
+                Ok(_) if self.memory.value.check_failed(now, None) => {
+                    let shared =
+                        checked(store.shared_configuration()).await.ok().flatten().unwrap_or_default();
+                    let mut reports = shared.reports.keys().filter_map(|name| shared.living(name));
+                    let problem = reports.find_map(|report| report.upgrade_problem.as_deref().map(quotable));
+                    let listeners = self.listeners();
+                    self.memory.value.notify(&self.host, &Diagnosis::NoWorker { problem }, &listeners, stamp);
+                }
+                Ok(_) => {}
+                Err(error) => self.check_failed(&error).await,
+            }
+            self.send_due().await;
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn send_due(&mut self) {
+        let due = self.memory.value.begin_attempts(BootClock.boot(), &self.listeners());
+        // A full disk may be the cause of the outage, so this process sends even without a record.
+        self.memory.save();
+        self.deliver(due).await;
     }
 
     fn copy_targets(&mut self, stored: &[StoredTarget]) {

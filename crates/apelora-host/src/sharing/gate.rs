@@ -50,7 +50,7 @@ async fn read(installation: &Installation, store: &Store) -> Reading {
 }
 
 /// Shows the agent that a service runs, for as long as the result is kept.
-fn announce(installation: &Installation) -> Option<File> {
+pub(crate) fn announce(installation: &Installation) -> Option<File> {
     File::open(installation.agent_folder()).ok().filter(|folder| folder.try_lock_shared().is_ok())
 }
 

@@ -17,20 +17,11 @@ pub const FILE: &str = "network-lease.json";
 
 /// Returns the roster of a version; `None` if the lease was never switched on.
 pub fn roster_of(version: &Version) -> Result<Option<Roster>, String> {
-    match version.items().get(&Key::NetworkLease) {
-        Some(text) => Roster::parse(text).map(Some).map_err(|problem| {
-            let problem = problem.describe();
-            format!(
-                "the roster of the network lease cannot be used: {problem}. Install the newest Apelora here"
-            )
-        }),
-        None if version.changed_in(&Key::NetworkLease) == 0 => Ok(None),
-        None => {
-            Err("this host has its configuration from an older Apelora, which leaves the network lease out. \
-                     Upgrade all hosts, and run the command on a worker's host"
-                .to_owned())
-        }
-    }
+    let roster = version.items().get(&Key::NetworkLease).map(|text| Roster::parse(text)).transpose();
+    roster.map_err(|problem| {
+        let problem = problem.describe();
+        format!("the roster of the network lease cannot be used: {problem}. Install the newest Apelora here")
+    })
 }
 
 /// Refuses a step that skips a phase. The command checks what the members have confirmed.
@@ -212,11 +203,6 @@ pub(super) mod tests {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
         assert!(restore(&files).unwrap());
         assert_eq!(found(), (roster.to_text(), 0o640));
-
-        // An older host hands the version on without the roster.
-        joined.version = joined.version.restricted(|key| *key != Key::NetworkLease);
-        install(&files, &joined);
-        assert!(path.exists() && roster_of(&joined.version).unwrap_err().contains("older Apelora"));
 
         joined.version = joined.version.restricted(|_| false);
         install(&files, &joined);

@@ -175,5 +175,5 @@ pub(crate) async fn receive<T: DeserializeOwned>(stream: &mut BoxIo, limit: u32)
     stream.take(length.into()).read_to_end(&mut json).await?;
     // The parser's message could quote a secret.
     serde_json::from_slice(&json)
-        .map_err(|_| io::Error::other("the message is incomplete, or from a newer Apelora"))
+        .map_err(|_| io::Error::other("the message is incomplete, or from another version of Apelora"))
 }

@@ -168,7 +168,7 @@ fn what_is_in_force_is_shown_with_its_source_and_without_secrets() {
     let (_, provenance) = load_worker(&environment, &[("bmc_fence_after_secs", "45")]).unwrap();
     let shown = |name: &str| {
         let found = provenance.effective.iter().find(|setting| setting.name == name).expect(name);
-        (found.value.as_str(), found.source.as_str())
+        (found.value.as_str(), found.source.into())
     };
     assert_eq!(shown("APELORA_DATABASE_URL"), ("postgresql://a@db/x", "environment"));
     assert_eq!(shown("APELORA_PASS_INTERVAL_SECS"), ("4", "file"));

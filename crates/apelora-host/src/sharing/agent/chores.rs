@@ -33,7 +33,7 @@ impl Chores {
     /// Returns whether the report was stored.
     pub(super) async fn run(&mut self, agent: &Agent) -> bool {
         let adopted = if agent.watches_database() {
-            agent.adopt_edits().await.and(agent.follow_renewal().await)
+            agent.carry_over_dry_run().await.and(agent.adopt_edits().await).and(agent.follow_renewal().await)
         } else {
             Ok(())
         };
@@ -134,13 +134,16 @@ impl Agent {
             || ["running", "degraded"].contains(&&*answer(&mut command(&["systemctl", "is-system-running"])));
         let unfinished = (self.state().finisher() == Some(Finisher::Person) && !is_in_setup)
             .then(|| "its setup is not finished; run `apelora setup` there".to_owned());
+        let standing = self.standing.borrow().clone();
         HostReport {
             version: joined.version.number,
-            program: env!("CARGO_PKG_VERSION").to_owned(),
+            program: apelora_status::VERSION.to_owned(),
             is_edited: !joined.is_alone() && !is_in_setup && !is_unfinished && self.has_edits(),
             lacks_shutdown_unit: programs::property("apelora-shutdown", "ActiveState") == "inactive"
                 && has_booted(),
             is_preparing: is_unfinished,
+            awaits_upgrade: standing.awaits_upgrade,
+            upgrade_problem: standing.problem,
             system_name: crate::system::host_name(),
             addresses: apelora_lease_agent::usable_addresses()
                 .iter()

@@ -89,7 +89,7 @@ impl Database {
             let (is_file, mut kept) = (url.engine() == Engine::Sqlite, open.lock().await);
             let store = match kept.as_ref().filter(|(old, _)| *old == text) {
                 Some((_, store)) => store.clone(),
-                None => Store::connect(&StoreConfig::new(url)).await?,
+                None => Store::connect_to_any_version(&StoreConfig::new(url)).await?,
             };
             *kept = (!is_file).then(|| (text, store.clone()));
             drop(kept);
@@ -105,6 +105,14 @@ impl Database {
             _ => format!("no answer within {} s", limit.as_secs()),
         };
         Err(Refusal::NotHere(format!("the database cannot be used: {}", cause.trim_end_matches('.'))))
+    }
+
+    /// Migrates the database, and hands it to this version.
+    pub(super) async fn upgrade(&self) -> Result<(), CommandError> {
+        let config = StoreConfig::new(DatabaseUrl::parse(&self.url()?)?);
+        let upgraded = self.thread.spawn(async move { Store::upgrade(&config).await }).await;
+        upgraded.map_err(CommandError::escaped)??;
+        Ok(())
     }
 
     /// Ends the connections. PostgreSQL restores no database that has any.

@@ -9,6 +9,7 @@ mod recovery;
 mod requests;
 mod switch;
 mod tunnel;
+mod upgrade;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -45,6 +46,7 @@ struct Agent {
     chore_problem: Mutex<Option<String>>,
     /// The description of a second database, if the latest survey has found one.
     rival: Mutex<Option<String>>,
+    standing: watch::Sender<upgrade::Standing>,
     /// Ends the pause of the chores.
     has_changed: Notify,
 }
@@ -87,6 +89,7 @@ pub fn run(files: Files) -> Result<(), CommandError> {
         problem: Mutex::default(),
         chore_problem: Mutex::default(),
         rival: Mutex::default(),
+        standing: watch::Sender::default(),
         has_changed: Notify::new(),
         files,
     });
@@ -105,6 +108,7 @@ pub fn run(files: Files) -> Result<(), CommandError> {
         tokio::spawn(requests::serve(Arc::clone(&agent), listener));
         tokio::spawn(tunnel::serve(Arc::clone(&agent)));
         tokio::spawn(recovery::run(Arc::clone(&agent)));
+        tokio::spawn(upgrade::run(Arc::clone(&agent)));
         let (follower, worker) = (Arc::clone(&agent), Arc::clone(&agent));
         tokio::spawn(async move {
             loop {

@@ -26,6 +26,8 @@ const UNREAD_MAX: usize = 128;
 /// The largest request in bytes of a peer that is no host. It may hold that peer's own configuration.
 const STRANGER_MAX: u32 = 2 << 20;
 
+const OTHER_VERSION: &str = "it has another version of Apelora than the one in use";
+
 pub(super) async fn serve(agent: Arc<Agent>, listener: TcpListener) {
     let unread = Arc::new(Semaphore::new(UNREAD_MAX));
     while let Ok(permit) = Arc::clone(&unread).acquire_owned().await {
@@ -83,6 +85,7 @@ impl Agent {
             (_, Some(asker)) => asker,
             (_, None) => return not_here("it does not know the asking host, which may have been removed"),
         };
+        let standing = self.standing.borrow().clone();
         Ok(match request {
             Request::Refresh => {
                 self.catch_up().await;
@@ -97,6 +100,11 @@ impl Agent {
             Request::Keep(proposal) if host.role == Role::Worker => json!(self.keep(&proposal).await?),
             Request::Report(report) => json!(self.store_report(name, report).await?),
             Request::ShutdownLock => json!(self.take_shutdown_lock(name).await?),
+            Request::Api if standing.is_standby => return not_here(OTHER_VERSION),
+            // This version could accept a setting that stops the other one's services.
+            Request::Change { .. } if standing.is_standby && standing.is_led => {
+                return not_here(OTHER_VERSION);
+            }
             Request::Api => {
                 *server = Some(tunnel::own_server(&self.files).await?);
                 Value::Null
