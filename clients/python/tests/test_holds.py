@@ -209,26 +209,6 @@ def test_people_see_more_columns_than_scripts(anna: Operator) -> None:
     assert anna.text("list", "n1", "-f", "value", "-c", "Asserted By", "-c", "Reference") == "anna CHG-1\n"
 
 
-def test_with_a_server_that_offers_only_version_1_0(
-    anna: Operator, ben: Operator, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    offer = {"service_type": api.SERVICE_TYPE, "min_version": "1.0", "max_version": "1.0"}
-    monkeypatch.setattr(api, "_json", lambda response: response.json() | {"maintenance": offer})
-    anna("add", "n1", *HOLD, "--reason", "power")
-    ben("add", "n2", *HOLD)
-    assert "It is not yours" in ben.text("add", "n1", *HOLD, "--reason", "power", code=1)
-    assert [row["Node"] for row in anna("list", "--all-nodes", "--author", "ben")] == ["n2"]
-    for arguments in [
-        ("add", "n1", *HOLD, "--ref", "CHG-1"),
-        ("add", "n1", *WINDOW, *SATURDAY, "--dry-run"),
-        ("list", "n1", "--planned"),
-        ("list", "--all-nodes", "--overdue"),
-        ("remove", "n1", "--ref", "CHG-1"),
-    ]:
-        assert "upgrade it" in anna.text(*arguments, code=1)
-    assert [row["Result"] for row in anna("remove", "n1", "n2", "--reason", "power")] == ["released", "unchanged"]
-
-
 def test_a_window_is_moved_by_its_author(anna: Operator, ben: Operator) -> None:
     done = anna.cli.run("node", "maintenance", "add", "n1", "n2", *WINDOW, "--ref", "CHG-1", *SATURDAY)
     assert "In local time: from " in done.stderr and "powers the server on again" in done.stderr

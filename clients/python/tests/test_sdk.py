@@ -58,16 +58,11 @@ def test_references_and_windows(plain, node, monkeypatch):
         baremetal.remove_maintenance_entries("SDK-1")
 
 
-def test_what_version_1_0_lacks_is_not_sent(service):
-    older = service(lambda *_: (200, {}, {"name": "Apelora", "version": "0.1.0", "maintenance": ALONE}))
-    found = MaintenanceApi.find(to(older.url))
-    older.requests.clear()
-    for fields in ({"type": "legal_hold"}, {"reference": "CHG-1"}, {"until": "2090-01-01T00:00:00Z"}):
-        with pytest.raises(NotAvailable, match="upgrade"):
-            NodeMaintenanceEntry.new(node_id="n1", **{"type": "operator_hold", **fields}).create(found)
-    with pytest.raises(NotAvailable, match="upgrade"):
-        list(NodeMaintenanceEntry.list(found, node_id="n1", is_planned=True))
-    assert older.requests == []
+def test_a_server_with_only_version_1_0_is_refused_by_name(service):
+    offer = {**ALONE, "max_version": "1.0"}
+    older = service(lambda *_: (200, {}, {"name": "Apelora", "version": "0.1.0", "maintenance": offer}))
+    with pytest.raises(NotAvailable, match=r"Apelora 0\.1\.0 at .* does not speak version 1\.1"):
+        MaintenanceApi.find(to(older.url))
 
 
 def test_resource_with_an_unchanged_connection(plain, node):
@@ -95,20 +90,17 @@ def to(url):
     return adapter.Adapter(session.Session(auth=noauth.NoAuth()), endpoint_override=url)
 
 
-ALONE = {"microversion": "1.116", "service_type": "baremetal-maintenance", "min_version": "1.0", "max_version": "1.0"}
+ALONE = {"microversion": "1.116", "service_type": "baremetal-maintenance", "min_version": "1.0", "max_version": "1.1"}
 RANGE = {"X-OpenStack-Ironic-API-Minimum-Version": "1.1", "X-OpenStack-Ironic-API-Maximum-Version": "1.109"}
-OWN = {"openstack-api-version": "baremetal-maintenance 1.0"}
 LATEST = {"openstack-api-version": "baremetal-maintenance 1.1"}
 
 
 @pytest.mark.parametrize(
     ("maintenance", "sent"),
     [
-        pytest.param(ALONE, OWN, id="alone"),
-        pytest.param({**ALONE, "microversion": None}, OWN, id="beside an Ironic"),
-        pytest.param({**ALONE, "max_version": "1.1"}, LATEST, id="latest"),
+        pytest.param(ALONE, LATEST, id="alone"),
+        pytest.param({**ALONE, "microversion": None}, LATEST, id="beside an Ironic"),
         pytest.param({**ALONE, "max_version": "1.7"}, LATEST, id="newer"),
-        pytest.param({"microversion": "1.116"}, {"x-openstack-ironic-api-version": "1.116"}, id="only in its series"),
     ],
 )
 @pytest.mark.parametrize("prefix", ["", "/baremetal"])
@@ -124,22 +116,6 @@ def test_where_the_api_is(maintenance, sent, prefix, service):
     _, path, headers = door.requests[-1]
     assert path == f"{prefix}/v1/nodes/n1/maintenance"
     assert sent.items() <= headers.items()
-
-
-@pytest.mark.parametrize(("highest", "is_found"), [("1.116", True), ("1.115", False)])
-def test_an_older_apelora_has_no_document_about_itself(highest, is_found, service):
-    headers = {"Server": "apelora", "X-OpenStack-Ironic-API-Maximum-Version": highest}
-
-    def answer(_method, path, _headers):
-        return (404, headers, {}) if path == "/apelora/v1" else (200, headers, {"maintenance": []})
-
-    older = service(answer)
-    if not is_found:
-        with pytest.raises(NotAvailable, match="it is an older Apelora"):
-            MaintenanceApi.find(to(older.url))
-        return
-    assert list(NodeMaintenanceEntry.list(MaintenanceApi.find(to(older.url)), node_id="n1")) == []
-    assert older.requests[-1][2]["x-openstack-ironic-api-version"] == "1.116"
 
 
 @pytest.mark.parametrize(
@@ -160,7 +136,7 @@ def test_an_older_apelora_has_no_document_about_itself(highest, is_found, servic
                     "maintenance": {**ALONE, "microversion": None, "min_version": "2.0"},
                 },
             ),
-            "update apelora-client",
+            "use the apelora-client of that release",
             id="a later version",
         ),
     ],

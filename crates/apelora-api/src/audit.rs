@@ -1,12 +1,9 @@
 //! The audit trail: `GET /apelora/v1/audit`.
 
 use apelora_fencing::write::RecordOutcome;
-use apelora_maintenance::Scope;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
-
-use crate::OpenEnum;
 
 /// The user name of every request to a server without authentication.
 pub const NOAUTH_USER: &str = "noauth";
@@ -43,15 +40,14 @@ pub struct AuditRow {
     /// The user's project. Empty if there is none.
     pub project: String,
     /// The user's authority for this action: `system`, `owner` or `lessee`. Empty if the user had none.
-    #[schema(value_type = String)]
-    pub scope: OpenEnum<Scope>,
+    pub scope: String,
     /// The leader's epoch, if the action was taken by a worker.
     pub epoch: Option<i64>,
     /// The action, for example `cluster.member.power_off`.
     pub action: String,
     /// `success`, `failed` or `refused`.
     #[schema(value_type = String)]
-    pub outcome: OpenEnum<RecordOutcome>,
+    pub outcome: RecordOutcome,
     /// The reason code of the outcome.
     pub reason_code: Option<String>,
     /// The UUID of the node that this row is about.

@@ -4,8 +4,6 @@ use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 use utoipa::ToSchema;
 
-use crate::OpenEnum;
-
 /// The lengths of the periods in days, in the order of every list of periods.
 pub const PERIOD_DAYS: [u16; 3] = [30, 90, 365];
 
@@ -49,7 +47,7 @@ pub struct Downtimes {
     /// `down` or `left_stopped` if it has not run since its latest downtime. Otherwise absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
-    pub still: Option<OpenEnum<StillDown>>,
+    pub still: Option<StillDown>,
 }
 
 /// Why a server or an instance has not run since its latest downtime.

@@ -4,8 +4,6 @@ use apelora_fencing::proof_kind::ProofKind;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::OpenEnum;
-
 /// An operator's confirmation that a member is off.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ConfirmOff {
@@ -30,7 +28,7 @@ pub struct ConfirmedOff {
     pub incarnation: u64,
     /// The kind of the new proof: `person`.
     #[schema(value_type = String)]
-    pub proof: OpenEnum<ProofKind>,
+    pub proof: ProofKind,
     /// Warnings, for example that the member has no node.
     pub warnings: Vec<String>,
 }

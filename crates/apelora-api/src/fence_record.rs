@@ -1,13 +1,12 @@
 //! Response types for listing fence records (`GET /apelora/v1/fence/records`) and for reading one record.
 
 use apelora_fencing::Way;
-use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::stored_rows::{EvidenceTopic, RecordStatus};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use crate::{OpenEnum, Reason};
+use crate::Reason;
 
 /// A page of fence records, newest first.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -35,14 +34,13 @@ pub struct FenceRecord {
     pub hardware_uuid: Option<String>,
     /// The record's status: `intent`, `sent`, `fenced`, `failed`, `refused` or `superseded`.
     #[schema(value_type = String)]
-    pub status: OpenEnum<RecordStatus>,
+    pub status: RecordStatus,
     /// Why the power-off ended with this status.
     pub reason: Option<Reason>,
     /// Whether the power-off or the bar was sent, or may have been sent. Null while the fence record is open.
     pub sent: Option<bool>,
     /// The protocol: `redfish`, `ipmi`, `maas` or `lima`. A bar has `network-lease`.
-    #[schema(value_type = String)]
-    pub provider: OpenEnum<Provider>,
+    pub provider: String,
     /// The address of the BMC, or the boot that is barred.
     pub target: String,
     /// SHA-256 digest of the BMC map that was used, in hex. All zeros for a bar.
@@ -126,7 +124,7 @@ pub struct Evidence {
     pub offset_secs: f64,
     /// What the evidence is about: `incus`, `identity`, `power`, `send` or `lease`.
     #[schema(value_type = String)]
-    pub kind: OpenEnum<EvidenceTopic>,
+    pub kind: EvidenceTopic,
     /// The result: a power state, a response or a reason code.
     pub outcome: String,
     /// An explanation of `outcome`. Present only if `outcome` is a reason code.

@@ -116,10 +116,8 @@ findings! {
     ClusterUnreadable, Down, Within(60), NO_ANSWER, "The cluster is unreachable.",
         "Check the servers' power and network, and run `incus cluster list` on one of them.";
     LeaderChanges, AtRisk | Down, AtStart, None, "Another worker is taking over.", "";
-    CannotTell, Unknown, Never, CANNOT_TELL, "The database has no quorum, or the leader's report is unreadable.",
+    CannotTell, Unknown, Never, CANNOT_TELL, "The database has no quorum.",
         "Check the status on another host, or reconnect this one to the others.";
-    OtherVersion, Unknown, Never, CANNOT_TELL, "The leader is too old or too new for this Apelora server.",
-        "Run the same version of server and worker.";
     NotCheckedYet, AtRisk, AtStart, None, "A BMC has passed no check yet.", "";
     CheckOverdue, AtRisk, Never, AT_RISK, "A BMC has passed no check for 30 minutes.",
         "Check the worker's log, and try the BMC on its host.";
@@ -152,7 +150,7 @@ findings! {
         "Bring the other server back, or remove it from the BMC map if it has left the cluster.";
     OnlyWorker, AtRisk, AtJoin, MORE_HOSTS, "A server's failure would end the last worker.",
         "Run a second worker on another host, with a database that both reach, or move Apelora to a host outside the \
-         cluster. A worker of an older version does not count.";
+         cluster.";
     OnlyDatabase, AtRisk, Within(60), MORE_HOSTS, "A server's failure would end the database.",
         "If the database is replicated, too few of its hosts are connected: `apelora-galera status` names those to join \
          or repair. Otherwise, replicate it with `apelora setup`, or move it to a host outside the cluster. Only if it \
@@ -194,6 +192,8 @@ findings! {
     NotJoined, AtRisk, Within(60), ADD_SERVER, "A server has not joined Apelora.", "Run `apelora host add MEMBER`.";
     HostBehind, AtRisk, Within(60), HOSTS, "A host does not use the newest shared configuration.",
         "See `journalctl -u apelora-agent` there.";
+    UpgradeFailed, AtRisk, Never, UPGRADE, "The automatic upgrade has failed, so the previous version stays in use.",
+        "Fix the cause. The agent tries again every minute.";
     HostEdited, AtRisk, Within(60), HOSTS, "Shared files were edited on a host.",
         "There, `apelora config apply` shares the edits, and `apelora config revert` undoes them.";
     AgentSilent, AtRisk, Within(60), HOSTS, "A host's agent does not report.",
@@ -220,9 +220,10 @@ findings! {
     UptimeUnreadable, Protected, Never, None, "A reboot would go unnoticed. It also names LXD 5.0's limits.", "";
     MemoryUnreadable, Protected, Never, None, "A lack of room would go unnoticed.", "";
     NoNode, Protected, Never, NODE, "A server has no node, so it cannot be locked.", "";
-    FormerNode, Protected, Never, None, "An upgrade has unbound a server's node.", "";
     NotAMember, Protected, Never, ADD_BMC, "The BMC map has a name that the cluster lacks.", "";
     HostAway, Protected, Never, None, "A host has missed a change.", "";
+    OtherVersion, Protected, Never, UPGRADE, "A host has another version of Apelora than the one in use.",
+        "Install the same package on all hosts.";
     HostLeft, Protected, Never, REPLACE, "A host has left the cluster.", "";
     DatabaseHostUnknown, Protected, Never, None, "The database's address is taken to be outside the cluster.", "";
     StorageLeases, Protected, Never, STORAGE_LEASES, "Storage leases would not work as configured.", "";
@@ -262,6 +263,7 @@ const SHARE: Link =
 const ADD_SERVER: Link = Some(("Guide: add a server", "hosts#add-a-server"));
 const HOSTS: Link = Some(("Guide: the hosts", "hosts#when-a-host-is-away"));
 const REPLACE: Link = Some(("Guide: replace a server", "hosts#replace-remove-grow"));
+const UPGRADE: Link = Some(("Guide: upgrade", "install#upgrades"));
 const BACKUPS: Link = Some(("Guide: backups", "install#backups"));
 const UNREPLICATED: Link = Some(("Runbook: lost commits", "runbooks/night#a-backup-may-hold-lost-commits"));
 const EXPIRY: Link = Some(("Guide: certificates", "security#what-expires"));
@@ -281,7 +283,7 @@ impl FindingKind {
         fill_in_member(self.remedy, member)
     }
 
-    /// Looks a code up. Returns `None` for one from a newer version.
+    /// Looks a code up.
     pub fn of(code: &str) -> Option<Self> {
         code.parse().map(FindingCode::kind).or_else(|_| code.parse().map(Self::refusal)).ok()
     }

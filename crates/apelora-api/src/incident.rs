@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 use utoipa::ToSchema;
 
-use crate::{FenceRecord, OpenEnum};
+use crate::FenceRecord;
 
 /// A page of incidents.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -34,14 +34,14 @@ pub struct Incident {
     pub members: Vec<String>,
     /// `server_away`, `cluster_away`, `instances_down` (the server is back), `ended` or `unknown`.
     #[schema(value_type = String)]
-    pub state: OpenEnum<IncidentState>,
+    pub state: IncidentState,
     /// When it began. `start` says what this time is.
     #[schema(format = "date-time")]
     pub began_at: String,
     /// `last_answer` or `estimate`: the durations are upper limits. `first_record`: the last answer was not stored,
     /// and they are lower limits.
     #[schema(value_type = String)]
-    pub start: OpenEnum<IncidentStart>,
+    pub start: IncidentStart,
     /// When the latest of the instances that run on other members was seen running.
     #[schema(format = "date-time")]
     pub restarted_at: Option<String>,
@@ -66,7 +66,7 @@ impl Incident {
 }
 
 /// How far an incident has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, strum::Display)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum IncidentState {

@@ -1,8 +1,7 @@
 //! The JSON types of the cluster API below `/apelora/v1`.
 //!
 //! The server writes them, the client reads them, and the document at `/openapi.json` describes them. Fields
-//! may be added, so readers ignore unknown ones. String enums that newer versions may extend are wrapped in
-//! [`OpenEnum`].
+//! may be added, so readers ignore unknown ones.
 
 // The code that the derive macros generate contains unnecessary qualifications.
 #![allow(unused_qualifications)]
@@ -30,7 +29,6 @@ mod switch;
 mod work;
 
 pub use apelora_fencing::stored_rows::VoidReason;
-pub use apelora_status::OpenEnum;
 pub use audit::*;
 pub use availability::*;
 pub use capacity::*;
@@ -76,21 +74,14 @@ mod tests {
         T: Copy + std::fmt::Debug + PartialEq + Serialize + DeserializeOwned,
     {
         for value in known {
-            let wrapped = OpenEnum::Known(value);
-            assert_eq!(wrapped.to_string(), text(value));
-            assert_eq!(OpenEnum::<T>::from(text(value)), wrapped);
-            let json = serde_json::to_string(&wrapped).unwrap();
+            let json = serde_json::to_string(&value).unwrap();
             assert_eq!(json, format!("\"{}\"", text(value)));
-            assert_eq!(serde_json::from_str::<OpenEnum<T>>(&json).unwrap(), wrapped);
+            assert_eq!(serde_json::from_str::<T>(&json).unwrap(), value);
         }
-        let newer = serde_json::from_str::<OpenEnum<T>>("\"of a newer version\"").unwrap();
-        assert_eq!(newer, OpenEnum::<T>::Other("of a newer version".to_owned()));
-        assert_eq!(newer, OpenEnum::<T>::from("of a newer version"));
-        assert_eq!(serde_json::to_string(&newer).unwrap(), "\"of a newer version\"");
     }
 
     #[test]
-    fn words_are_the_stable_names_and_unknown_ones_survive() {
+    fn words_are_the_stable_names() {
         use PowerState::{Off, On, Paused, PoweringOff, PoweringOn, Unknown};
         assert_round_trip(RecordStatus::ALL.iter().copied(), RecordStatus::as_str);
         assert_round_trip(ProofKind::ALL.iter().copied(), ProofKind::as_str);

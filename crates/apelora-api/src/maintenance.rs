@@ -6,8 +6,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-use crate::OpenEnum;
-
 /// An active maintenance entry: one reason why a node is out of service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct MaintenanceEntry {
@@ -21,7 +19,7 @@ pub struct MaintenanceEntry {
     pub reason: Option<String>,
     /// The authority of the user who created the entry: `system`, `owner` or `lessee`.
     #[schema(value_type = String)]
-    pub scope: OpenEnum<Scope>,
+    pub scope: Scope,
     /// The user who created the entry. Null if the caller's authority is lower than the entry's scope.
     pub asserted_by: Option<String>,
     /// The project of the user who created the entry. Empty if there is none. Null if the caller's authority

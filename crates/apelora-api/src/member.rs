@@ -14,7 +14,7 @@ use apelora_status::text::ReasonText as _;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{NetworkLease, OpenEnum, ServerState};
+use crate::{NetworkLease, ServerState};
 
 /// All members of the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -42,7 +42,7 @@ pub struct Member {
     ///
     /// One of `intent` (begin a power-off), `bar` (begin a bar), `watch` (only read the BMC) and `refuse` (no power-off).
     #[schema(value_type = Option<String>)]
-    pub action: Option<OpenEnum<Action>>,
+    pub action: Option<Action>,
     /// The latest decision about the member, whatever its age.
     pub last_judged: Option<MemberVerdict>,
     /// A counter that increases each time the member comes back Online. 0 if it was never seen Online.
@@ -64,7 +64,7 @@ pub struct Member {
     ///
     /// Null if the BMC map has no entry for the member.
     #[schema(value_type = Option<String>)]
-    pub provider: Option<OpenEnum<Provider>>,
+    pub provider: Option<Provider>,
     /// The latest reading of the member's BMC.
     pub check: Option<Check>,
     /// The power state, if the latest reading returned one.
@@ -75,7 +75,6 @@ pub struct Member {
     /// Whether a power lock prevents Apelora from powering off the member. A shutdown lock counts too.
     pub held: bool,
     /// The maintenance entries that prevent Apelora from powering off the member.
-    #[serde(default)]
     pub power_locks: Vec<PowerLock>,
     /// Seconds since the member took its shutdown lock. Absent if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -88,7 +87,7 @@ pub struct Member {
     /// protected.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
-    pub protected_by: Vec<OpenEnum<ProofKind>>,
+    pub protected_by: Vec<ProofKind>,
     /// Its network lease. Absent while that is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_lease: Option<NetworkLease>,
@@ -102,8 +101,7 @@ impl Member {
 
     /// Whether its proof is `cut-off`: it sends nothing, but may still have power.
     pub fn is_cut_off(&self) -> bool {
-        let kind = self.proof.as_ref().filter(|proof| proof.stands).and_then(|proof| proof.kind.known());
-        kind.is_some_and(ProofKind::is_cut_off)
+        self.proof.as_ref().is_some_and(|proof| proof.stands && proof.kind.is_cut_off())
     }
 
     /// Returns the power locks that people hold, without the shutdown lock.
@@ -169,8 +167,7 @@ pub struct Condition {
     pub sentence: String,
     /// The sentence without "not fenced", the command that confirms that the member is off, and a user's power
     /// lock.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub brief: Option<String>,
+    pub brief: String,
 }
 
 impl Condition {
@@ -191,20 +188,20 @@ pub struct MemberVerdict {
     pub status: Option<ListedStatus>,
     /// The decided action: `intent` (begin a power-off), `bar` (begin a bar), `watch` (only read the BMC) or `refuse`.
     #[schema(value_type = String)]
-    pub action: OpenEnum<Action>,
+    pub action: Action,
     /// The decision in one sentence.
     pub sentence: String,
     /// The reason codes that prevent a power-off, without duplicates.
     #[schema(value_type = Vec<String>)]
-    pub reasons: Vec<OpenEnum<ReasonCode>>,
+    pub reasons: Vec<ReasonCode>,
 }
 
 /// A proof that a member was off.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Proof {
-    /// `power-off`, `cut-off`, `lease-dead` or `person`. Any other kind is from a newer version, and does not stand.
+    /// `power-off`, `cut-off`, `lease-dead` or `person`.
     #[schema(value_type = String)]
-    pub kind: OpenEnum<ProofKind>,
+    pub kind: ProofKind,
     /// The incarnation of the member that the proof is for.
     pub incarnation: u64,
     /// The age of the proof in seconds.
@@ -224,7 +221,7 @@ pub struct OpenFenceRecord {
     pub id: String,
     /// `intent`: nothing was sent yet. `sent`: a power-off was sent, or may have been sent.
     #[schema(value_type = String)]
-    pub status: OpenEnum<RecordStatus>,
+    pub status: RecordStatus,
 }
 
 /// A reading of a member's BMC.
@@ -248,7 +245,7 @@ pub struct ReportedPower {
     pub age_secs: f64,
     /// `On`, `Off`, `PoweringOn`, `PoweringOff`, `Paused` or `Unknown`.
     #[schema(value_type = String)]
-    pub state: OpenEnum<PowerState>,
+    pub state: PowerState,
 }
 
 /// A member's instances, counted by what happens to them if the member fails.
@@ -324,7 +321,7 @@ pub struct Leader {
     /// Whether a worker holds the leader lease: `leading`, `none`, or `unknown` if Apelora's database has
     /// lost quorum.
     #[schema(value_type = String)]
-    pub state: OpenEnum<LeaderState>,
+    pub state: LeaderState,
     /// Identifies the worker process that holds the leader lease. A worker gets a new id each time it starts.
     #[schema(format = "uuid")]
     pub holder: Option<String>,
@@ -369,7 +366,7 @@ pub struct BmcMapStatus {
     /// `none`: there is no map, and no member is ever powered off. `valid`: the map is in use. `invalid`: no member is
     /// powered off until the map is corrected.
     #[schema(value_type = String)]
-    pub condition: OpenEnum<MapCondition>,
+    pub condition: MapCondition,
     /// SHA-256 digest of the file, in hex.
     pub sha256: Option<String>,
     /// Why the map is invalid, and how to correct it.
@@ -382,19 +379,19 @@ pub struct BmcMapStatus {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Reason {
     /// The reason code. Codes are stable, so programs can rely on them.
-    #[schema(value_type = String)]
-    pub code: OpenEnum<ReasonCode>,
-    /// The meaning of the code. Null for a code that this version of Apelora does not know.
+    pub code: String,
+    /// The meaning of the code. Null for a stored code that is no longer in use.
     pub sentence: Option<String>,
     /// What an operator can do to fix the problem.
     pub remedy: Option<String>,
 }
 
-impl From<OpenEnum<ReasonCode>> for Reason {
-    fn from(code: OpenEnum<ReasonCode>) -> Self {
-        let known = code.known();
+impl Reason {
+    /// Explains a code.
+    pub fn of(code: &str) -> Self {
+        let known = code.parse::<ReasonCode>().ok();
         Self {
-            code,
+            code: code.to_owned(),
             sentence: known.map(|code| code.sentence().to_owned()),
             remedy: known.map(|code| code.remedy().to_owned()),
         }
@@ -404,7 +401,7 @@ impl From<OpenEnum<ReasonCode>> for Reason {
 impl From<&MapStatus> for BmcMapStatus {
     fn from(map: &MapStatus) -> Self {
         Self {
-            condition: OpenEnum::Known(map.condition),
+            condition: map.condition,
             sha256: map.sha256.clone(),
             problem: map.problem.clone(),
             warnings: map.warnings.clone(),

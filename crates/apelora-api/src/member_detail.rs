@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use crate::{Condition, FenceRecord, Leader, Member, MemberVerdict, OpenEnum, WorkSafety};
+use crate::{Condition, FenceRecord, Leader, Member, MemberVerdict, WorkSafety};
 
 /// A member with its proofs, fence records and instances.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -20,12 +20,8 @@ pub struct MemberDetail {
     pub leader: Leader,
     /// The member, as in the list of all members.
     pub member: Member,
-    /// The UUID of the member's node. Same as `member.node_uuid`, or `former_node_uuid` while that is null.
+    /// The UUID of the member's node. Same as `member.node_uuid`.
     pub node_uuid: Option<String>,
-    /// The node that an older version bound the member to by name. Present only if the upgrade could not keep that
-    /// binding. Its `system` entries still count for the member.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub former_node_uuid: Option<String>,
     /// The hardware UUID that the member last reported.
     ///
     /// Apelora uses it to find the member's node. Only a node without an owner can be matched this way.
@@ -61,7 +57,7 @@ pub struct MapEntry {
     pub member: String,
     /// The protocol: `redfish`, `ipmi`, `maas` or `lima`.
     #[schema(value_type = String)]
-    pub provider: OpenEnum<Provider>,
+    pub provider: Provider,
     /// The address of the BMC.
     pub target: String,
     /// The hardware UUID of the member's machine. Null for the test provider `lima`.
@@ -76,12 +72,12 @@ pub struct MapEntry {
 pub struct GuardOutcome {
     /// The name of the guard.
     #[schema(value_type = String)]
-    pub guard: OpenEnum<Guard>,
+    pub guard: Guard,
     /// Whether the guard allows the power-off.
     pub holds: bool,
     /// The reason code if the guard refuses.
     #[schema(value_type = Option<String>)]
-    pub reason: Option<OpenEnum<ReasonCode>>,
+    pub reason: Option<ReasonCode>,
     /// The result in one sentence, including the values that the guard checked.
     pub sentence: String,
     /// Those values alone, if there are any.
@@ -99,7 +95,7 @@ pub struct StoredProof {
     pub id: String,
     /// `power-off`, `cut-off`, `lease-dead` or `person`.
     #[schema(value_type = String)]
-    pub kind: OpenEnum<ProofKind>,
+    pub kind: ProofKind,
     /// The incarnation of the member that the proof is for.
     pub incarnation: u64,
     /// When the proof was stored, in UTC.
@@ -117,7 +113,7 @@ pub struct StoredProof {
     /// Why the proof is invalid: `withdrawn` (later evidence contradicted it) or `replaced` (by a later
     /// proof).
     #[schema(value_type = Option<String>)]
-    pub voided: Option<OpenEnum<VoidReason>>,
+    pub voided: Option<VoidReason>,
 }
 
 /// An instance of a member.
@@ -130,7 +126,7 @@ pub struct Instance {
     /// The plan for the instance if its member fails: `restart`, `move` or `stay`. Null if the leader's
     /// status document does not list the instance.
     #[schema(value_type = Option<String>)]
-    pub plan: Option<OpenEnum<PlanKind>>,
+    pub plan: Option<PlanKind>,
     /// The member that the instance restarts on or moves to.
     pub target: Option<String>,
     /// A sentence that explains why the instance stays on its member, or how far its restart has progressed.
@@ -147,7 +143,7 @@ pub struct Recovery {
     /// The restart's current step: `planned`, `moving`, `moved`, `starting`, `done`, `stays`, `gave_up` or
     /// `proof_lost`.
     #[schema(value_type = String)]
-    pub step: OpenEnum<RestartStep>,
+    pub step: RestartStep,
     /// Number of attempts of the current step.
     pub attempts: u32,
     /// The member that the instance restarts on.

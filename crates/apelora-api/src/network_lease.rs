@@ -7,15 +7,13 @@ use apelora_status::text::UnarmedText as _;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::OpenEnum;
-
 /// A member's network lease, as the leader last saw it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NetworkLease {
     /// What its agent reports: `released`, `open`, `releasing`, `closed`, `barred`, `holds_incus`, `opened_by_hand` or
     /// `not_enrolled`. Null if the agent does not answer, or the leader's report is outdated.
     #[schema(value_type = Option<String>)]
-    pub valve: Option<OpenEnum<Valve>>,
+    pub valve: Option<Valve>,
     /// Whether it has no valve, and will get none as things are. Only then may its cables be pulled.
     ///
     /// False if the leader's report may be outdated.
@@ -26,7 +24,7 @@ pub struct NetworkLease {
     /// `roster_changing`, `dry_run`, `power_locked`, `peers_locked`, `nothing_to_restart`, `bypassed`,
     /// `hindered`, `too_few_peers`, `roster_outdated` and `arming`.
     #[schema(value_type = Option<String>)]
-    pub unarmed: Option<OpenEnum<Unarmed>>,
+    pub unarmed: Option<Unarmed>,
     /// Its state as a clause, such as "it is armed", with the remedy if one is needed.
     pub clause: String,
     /// The running members that do not answer its agent.
@@ -58,7 +56,7 @@ pub struct NetworkLease {
 impl NetworkLease {
     /// Whether the member's boot is barred, by the word of its peers or its own agent.
     pub fn is_barred(&self) -> bool {
-        self.unarmed == Some(OpenEnum::Known(Unarmed::Barred))
+        self.unarmed == Some(Unarmed::Barred)
     }
 
     /// Whether its agent answers and knows of its bar. [`Self::clause`] then says when it reboots.
@@ -68,7 +66,7 @@ impl NetworkLease {
 
     /// Why it is not armed, and what a person can do.
     pub fn cause_and_remedy(&self) -> (&str, Option<&str>) {
-        match self.unarmed.as_ref().and_then(OpenEnum::known) {
+        match self.unarmed {
             // An agent's datagram has one text for both, with this separator.
             Some(Unarmed::Hindered) => {
                 let (cause, remedy) = self.clause.split_once("; ").unzip();
@@ -82,7 +80,7 @@ impl NetworkLease {
     /// What is known if the leader's report is outdated.
     pub fn outdated() -> Self {
         Self {
-            unarmed: Some(OpenEnum::Known(Unarmed::NotAsked)),
+            unarmed: Some(Unarmed::NotAsked),
             clause: "the agents have not been asked lately".to_owned(),
             ..Self::default()
         }

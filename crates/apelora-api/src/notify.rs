@@ -4,8 +4,6 @@ use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr, VariantArray};
 use utoipa::ToSchema;
 
-use crate::OpenEnum;
-
 /// The protocol and format with which a target is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[derive(EnumString, IntoStaticStr, VariantArray)]
@@ -79,8 +77,8 @@ pub struct Target {
     /// The target's name.
     pub name: String,
     /// `mail`, `ntfy`, `slack`, `discord`, `teams`, `json`, `heartbeat` or `pagerduty`.
-    #[schema(value_type = String)]
-    pub kind: OpenEnum<TargetKind>,
+    #[schema(value_type = TargetKind)]
+    pub kind: String,
     /// The host of its address.
     pub host: String,
     /// Whether it gets only what requires action.

@@ -4,7 +4,7 @@ use apelora_fencing::cluster_view::ListedStatus;
 use apelora_status::condition::MemberState;
 use serde::{Deserialize, Serialize};
 
-use crate::{NetworkLease, OpenEnum, Valve};
+use crate::{NetworkLease, Valve};
 
 /// The state of a server as operators see it. It combines a [`MemberState`] with the power lock and the network lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,7 +59,7 @@ impl ServerState {
         is_locked: bool,
         lease: Option<&NetworkLease>,
     ) -> Self {
-        let valve = lease.and_then(|lease| lease.valve.as_ref()).and_then(OpenEnum::known);
+        let valve = lease.and_then(|lease| lease.valve);
         let is_isolated = matches!(valve, Some(Valve::Closed | Valve::Barred));
         match state {
             MemberState::ProvenOff | MemberState::RestartingElsewhere => Self::Fenced,
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn only_a_proof_makes_a_server_fenced() {
-        let closed = NetworkLease { valve: Some(OpenEnum::Known(Valve::Closed)), ..NetworkLease::default() };
+        let closed = NetworkLease { valve: Some(Valve::Closed), ..NetworkLease::default() };
         for state in MemberState::ALL {
             let shown = ServerState::of(*state, Some(&ListedStatus::Offline), false, Some(&closed));
             let has_proof = matches!(state, MemberState::ProvenOff | MemberState::RestartingElsewhere);

@@ -4,7 +4,7 @@ use apelora_status::document::{SettingStatus, ValueSource};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{BmcMapStatus, Leader, MapEntry, OpenEnum};
+use crate::{BmcMapStatus, Leader, MapEntry};
 
 /// The effective settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -35,7 +35,7 @@ pub struct Setting {
     /// Where the value was set: `default`, `file`, `environment` or `flag`. It is `switch` if `apelora enable` or
     /// `disable` overrides the setting.
     #[schema(value_type = String)]
-    pub source: OpenEnum<ValueSource>,
+    pub source: ValueSource,
 }
 
 impl From<&SettingStatus> for Setting {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
 use utoipa::ToSchema;
 
-use crate::{ClusterSummary, FindingKind, NetworkLease, OpenEnum, Passing, ServerState};
+use crate::{ClusterSummary, FindingKind, NetworkLease, Passing, ServerState};
 
 /// How the cluster is doing. The variants are ordered from good to bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -55,13 +55,12 @@ impl Level {
 pub struct Status {
     /// `protected`, `at_risk`, `down` or `unknown`: the worst level of the findings.
     #[schema(value_type = String)]
-    pub level: OpenEnum<Level>,
+    pub level: Level,
     /// Whether some finding lasts until an operator acts. That is urgent if the finding's level is `down`.
     pub needs_person: bool,
     /// The status in a few sentences.
     pub headline: String,
     /// The status for a first glance.
-    #[serde(default)]
     pub brief: Brief,
     /// The key figures of the cluster. Absent if the installation has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -130,7 +129,7 @@ impl Status {
         self.holds.is_none()
     }
 
-    /// The verdict in one or two short sentences. An older server has only the headline.
+    /// The verdict in one or two short sentences.
     pub fn title(&self) -> &str {
         if self.brief.title.is_empty() { &self.headline } else { &self.brief.title }
     }
@@ -141,11 +140,6 @@ impl Status {
             Some(details) => vec![self.title(), details],
             None => vec![&self.headline],
         }
-    }
-
-    /// The level. One from a newer version counts as [`Level::Unknown`].
-    pub fn level(&self) -> Level {
-        self.level.known().unwrap_or(Level::Unknown)
     }
 
     /// Returns what the verdict says about the member `name`.
@@ -169,11 +163,9 @@ pub struct ServerStatus {
     pub state: MemberState,
     /// The state as it is shown: `online`, `locked`, `evacuated`, `isolated`, `unreachable`, `offline`, `offline_locked`,
     /// `booting`, `being_fenced`, `fenced`, `not_fenced`, `not_a_member` or `unknown`.
-    #[serde(default)]
-    #[schema(value_type = Option<String>)]
-    pub shown_state: Option<OpenEnum<ServerState>>,
+    #[schema(value_type = String)]
+    pub shown_state: ServerState,
     /// That state and its cause, in one sentence.
-    #[serde(default)]
     pub sentence: String,
     /// Whether its movable instances would run again automatically if it alone failed now.
     pub protected: bool,
@@ -181,9 +173,8 @@ pub struct ServerStatus {
     /// lease). Only the first needs the BMC. Absent if it is not protected, or has no BMC and nothing to restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
-    pub protected_by: Vec<OpenEnum<ProofKind>>,
+    pub protected_by: Vec<ProofKind>,
     /// Why it is not protected, in a few words. The findings that name the member say more.
-    #[serde(default)]
     pub why_unprotected: Option<String>,
     /// Whether it is locked, evacuated or rebooting on purpose. False if it was locked after it had failed.
     pub planned_work: bool,
@@ -192,14 +183,12 @@ pub struct ServerStatus {
     /// Its instances that can never move, such as those with a local disk.
     pub immovable: Vec<String>,
     /// Its running instances that a failover would move and leave stopped.
-    #[serde(default)]
     pub left_stopped: Vec<String>,
     /// Whether it is fenced, and a restart cannot go on automatically.
-    #[serde(default)]
     pub stalled: bool,
     /// The health that its BMC reports: `ok`, `warning` or `critical`. Null if the BMC reports none.
     #[schema(value_type = Option<String>)]
-    pub health: Option<OpenEnum<Health>>,
+    pub health: Option<Health>,
     /// Its network lease. Absent while that is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_lease: Option<NetworkLease>,
@@ -219,15 +208,6 @@ pub struct ServerStatus {
 }
 
 impl ServerStatus {
-    /// The state as it is shown. It is approximated if the server that has answered is older or newer.
-    pub fn shown_state(&self) -> ServerState {
-        self.shown_state.as_ref().and_then(OpenEnum::known).unwrap_or_else(|| match self.state {
-            // Such an answer does not say whether a locked server is online.
-            MemberState::Locked => ServerState::Unknown,
-            state => ServerState::of(state, None, false, self.network_lease.as_ref()),
-        })
-    }
-
     /// The instances that its protection does not cover.
     pub fn exceptions(&self) -> Vec<&str> {
         self.immovable.iter().chain(&self.left_stopped).map(String::as_str).collect()
@@ -235,11 +215,11 @@ impl ServerStatus {
 
     /// Names what protects it, such as "BMC and network lease". `None` while the network lease is off, or if nothing does.
     pub fn protection(&self) -> Option<String> {
-        let name = |proof: &OpenEnum<ProofKind>| match proof.known() {
-            Some(ProofKind::PowerOff) => "BMC".to_owned(),
-            Some(ProofKind::CutOff) => "network lease".to_owned(),
-            Some(ProofKind::LeaseDead) => "storage lease".to_owned(),
-            Some(ProofKind::Person) | None => proof.to_string(),
+        let name = |proof: &ProofKind| match proof {
+            ProofKind::PowerOff => "BMC",
+            ProofKind::CutOff => "network lease",
+            ProofKind::LeaseDead => "storage lease",
+            ProofKind::Person => proof.as_str(),
         };
         let names: Vec<_> = self.protected_by.iter().map(name).collect();
         (self.network_lease.is_some() && !names.is_empty()).then(|| names.join(" and "))
@@ -249,7 +229,7 @@ impl ServerStatus {
 impl PlacedInstance {
     /// Whether it should run and does not.
     pub fn is_down(&self) -> bool {
-        self.activity.known().is_some_and(Activity::is_down)
+        self.activity.is_down()
     }
 }
 
@@ -260,7 +240,7 @@ pub struct Finding {
     pub code: String,
     /// The level that this finding alone would give. A finding with `protected` is only a note.
     #[schema(value_type = String)]
-    pub level: OpenEnum<Level>,
+    pub level: Level,
     /// Whether the finding lasts until an operator acts.
     pub needs_person: bool,
     /// The members that the finding is about. Empty if it is about none in particular.
@@ -308,7 +288,7 @@ impl Finding {
         own.or_else(|| FindingKind::of(&self.code)?.runbook.map(|(_, path)| path))
     }
 
-    /// Whether and when it passes by itself. One from a newer version is taken to last.
+    /// Whether and when it passes by itself.
     pub fn passing(&self) -> Passing {
         FindingKind::of(&self.code).map_or(Passing::Never, |kind| kind.passing)
     }
@@ -340,11 +320,10 @@ pub struct PlacedInstance {
     /// `running`, `stopped` (on purpose), `down` (it should run and does not), `error` (the same, and Incus lists
     /// it as Error) or `unknown`.
     #[schema(value_type = String)]
-    pub activity: OpenEnum<Activity>,
+    pub activity: Activity,
     /// Whether it would be moved automatically if its member failed now, and started again if it runs.
     pub protected: bool,
     /// Whether it runs or ran, and its settings leave it stopped after a failure or a reboot.
-    #[serde(default)]
     pub left_stopped: bool,
     /// The member that it would go to, or is going to. Null if it stays.
     pub target: Option<String>,

@@ -4,7 +4,7 @@ use apelora_status::Product;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{LeaderState, OpenEnum, Severity};
+use crate::{LeaderState, Severity};
 
 const UNKNOWN: &str = "unknown";
 
@@ -15,7 +15,7 @@ pub struct ClusterSummary {
     pub ha_enabled: Option<bool>,
     /// Whether a worker holds the leader lease: `leading`, `none` or `unknown`.
     #[schema(value_type = String)]
-    pub leader_state: OpenEnum<LeaderState>,
+    pub leader_state: LeaderState,
     /// The host of the leader, if that has reported recently.
     pub leader: Option<String>,
     /// The quorum of the voters of Incus or LXD.
@@ -58,9 +58,9 @@ impl ClusterSummary {
             Some(false) => ("disabled".to_owned(), Severity::Warning),
             None => unknown(),
         };
-        let leader = match (&self.leader, self.leader_state.known()) {
+        let leader = match (&self.leader, self.leader_state) {
             (Some(name), _) => (name.clone(), Severity::Neutral),
-            (None, Some(LeaderState::None)) => ("none".to_owned(), Severity::Critical),
+            (None, LeaderState::None) => ("none".to_owned(), Severity::Critical),
             (None, _) => unknown(),
         };
         [

@@ -32,8 +32,7 @@ pub struct ContraryWorker {
     pub worker: String,
     /// Whether it is the leader.
     pub leads: bool,
-    /// `flag` if it runs with `--dry-run`, `older_version` if it does not know the switch and acts,
-    /// `no_report` if it leads and has not reported whether it knows the switch.
+    /// `flag`: it runs with `--dry-run`.
     pub cause: String,
     /// The cause and its remedy, for people.
     pub sentence: String,

@@ -3,8 +3,6 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::OpenEnum;
-
 /// Whether a member may be rebooted or unplugged now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WorkSafety {
@@ -22,13 +20,14 @@ pub struct Objection {
     /// `unknown_state`, `out_of_service`, `other_lock`, `power_off_sent`, `failed`, `others_out_of_service`,
     /// `incus_quorum`, `ovn_quorum`, `database_quorum` or `lease_quorum`.
     #[schema(value_type = String)]
-    pub code: OpenEnum<ObjectionCode>,
+    pub code: ObjectionCode,
     /// The objection as text.
     pub sentence: String,
 }
 
 /// The kind of an [`Objection`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::Display)]
+#[strum(serialize_all = "snake_case")]
 #[serde(rename_all = "snake_case")]
 pub enum ObjectionCode {
     /// No worker has read the member list recently.

@@ -5,7 +5,7 @@ use apelora_http::Method;
 use apelora_http::header::{HeaderMap, HeaderName};
 
 use crate::client::{ApiCall, Query, decode};
-use crate::{Client, ClientError, Refusal};
+use crate::{Client, ClientError};
 
 const LINK: HeaderName = HeaderName::from_static("link");
 const PATH: &str = "/apelora/v1/audit";
@@ -65,7 +65,7 @@ impl Client {
     /// Reads at most `limit` audit rows that match `filter`, starting at `cursor`.
     ///
     /// # Errors
-    /// Returns a [`ClientError`] if the request fails. The error is [`ClientError::NoAuditTrail`] if the
+    /// Returns a [`ClientError`] if the request fails. The error is [`ClientError::NotServed`] if the
     /// server does not expose its audit trail.
     pub async fn audit(
         &self,
@@ -123,17 +123,7 @@ impl Client {
             ("format", format),
         ]);
         let call = ApiCall::new(Method::Get, format!("{PATH}{}", query.as_str()));
-        self.call(&call).await.map_err(|error| match error {
-            ClientError::NotServed(_) | ClientError::Refused(Refusal { status: 404, .. }) => {
-                ClientError::NoAuditTrail
-            }
-            ClientError::OtherVersion { cause, .. }
-                if matches!(*cause, ClientError::Refused(Refusal { status: 404, .. })) =>
-            {
-                ClientError::NoAuditTrail
-            }
-            other => other,
-        })
+        self.call(&call).await
     }
 }
 

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 use crate::auth::{Login, basic_header, token_header};
 use crate::base_url::BaseUrl;
 use crate::error::OWN_VERSION;
-use crate::{Account, Auth, ClientError, MaintenanceVersion, Refusal, RetryPolicy, Version, keystone};
+use crate::{Account, Auth, ClientError, Refusal, RetryPolicy, Version, keystone};
 
 /// The name of the generic OpenStack microversion header, used to request the typed maintenance API.
 const OPENSTACK_API_VERSION: HeaderName = HeaderName::from_static("openstack-api-version");
@@ -216,18 +216,15 @@ impl Client {
         Ok(format!("{}/ui/", self.session().await?.address))
     }
 
-    /// Returns the highest version of the typed maintenance API that client and server share.
-    ///
-    /// The result is `None` if discovery offers none, as with a plain Ironic.
-    pub async fn maintenance_version(&self) -> Result<Option<MaintenanceVersion>, ClientError> {
-        let api = self.service().await?.and_then(|service| service.maintenance.as_ref());
-        Ok(api.map(|api| MaintenanceVersion::highest_up_to(&api.max_version)))
+    /// Whether discovery offers the typed maintenance API under its own service type. A plain Ironic does not.
+    async fn has_typed_api(&self) -> Result<bool, ClientError> {
+        Ok(self.service().await?.is_some_and(|service| service.maintenance.is_some()))
     }
 
     /// Returns the answer to discovery, or `None` if the server is not Apelora.
     async fn service(&self) -> Result<Option<&Service>, ClientError> {
         let discover = async || {
-            match self.send(&ApiCall::new(Method::Get, "/apelora/v1".to_owned()), None).await {
+            match self.send(&ApiCall::new(Method::Get, "/apelora/v1".to_owned()), false).await {
                 Ok(answer) => Ok(decode::<Service>(&answer).ok()),
                 // A wrong password or an outage says nothing about the version.
                 Err(ClientError::Refused(refusal)) if !matches!(refusal.status, 401 | 500..) => Ok(None),
@@ -261,18 +258,18 @@ impl Client {
         query: &Query,
         marker: Option<&str>,
     ) -> Result<(Vec<P::Item>, Option<String>), ClientError> {
-        let maintenance = if P::HAS_ENTRIES { self.maintenance_version().await? } else { None };
+        let is_typed = P::HAS_ENTRIES && self.has_typed_api().await?;
         let mut query = query.clone();
         query.push("limit", &PAGE_SIZE.to_string());
         if let Some(marker) = marker {
             query.push("marker", marker);
         }
         let call = ApiCall::new(Method::Get, format!("{path}{}", query.as_str()));
-        let (items, has_next) =
-            match self.send(&call, maintenance).await.and_then(|answer| decode::<P>(&answer)) {
-                Ok(page) => page.into_parts(),
-                Err(error) => return Err(self.explain_error(&call, error).await),
-            };
+        let (items, has_next) = match self.send(&call, is_typed).await.and_then(|answer| decode::<P>(&answer))
+        {
+            Ok(page) => page.into_parts(),
+            Err(error) => return Err(self.explain_error(&call, error).await),
+        };
         let Some(last) = items.last().map(P::marker) else { return Ok((items, None)) };
         // A server that ignores the marker would make the list endless.
         if marker.is_some() && last == marker {
@@ -301,8 +298,8 @@ impl Client {
 
     /// Sends a request and retries it where appropriate. Any status except 2xx is an error.
     pub(crate) async fn call(&self, call: &ApiCall) -> Result<Answer, ClientError> {
-        let maintenance = if call.typed_feature.is_some() { self.maintenance_version().await? } else { None };
-        match self.send(call, maintenance).await {
+        let is_typed = call.typed_feature.is_some() && self.has_typed_api().await?;
+        match self.send(call, is_typed).await {
             Ok(answer) => Ok(answer),
             Err(error) => Err(self.explain_error(call, error).await),
         }
@@ -325,12 +322,8 @@ impl Client {
         }
     }
 
-    /// Like [`call`](Self::call), with the given version of the typed maintenance API.
-    async fn send(
-        &self,
-        call: &ApiCall,
-        maintenance: Option<MaintenanceVersion>,
-    ) -> Result<Answer, ClientError> {
+    /// Like [`call`](Self::call), with the header of the typed maintenance API if `is_typed`.
+    async fn send(&self, call: &ApiCall, is_typed: bool) -> Result<Answer, ClientError> {
         let started = Instant::now();
         let mut attempts = 0;
         let mut renewed = false;
@@ -339,7 +332,7 @@ impl Client {
             let version = Version::new(self.version.load(Ordering::Relaxed));
             if let Some(feature) = call.typed_feature
                 && version < Version::TYPED_MAINTENANCE
-                && maintenance.is_none()
+                && !is_typed
             {
                 return Err(ClientError::Version {
                     feature,
@@ -347,7 +340,7 @@ impl Client {
                     server_max: version,
                 });
             }
-            let answer = self.exchange(&session, call, version, maintenance).await?;
+            let answer = self.exchange(&session, call, version, is_typed).await?;
             attempts += 1;
             match answer.status {
                 200..=299 => return Ok(answer),
@@ -377,7 +370,7 @@ impl Client {
         session: &ResolvedServer,
         call: &ApiCall,
         version: Version,
-        maintenance: Option<MaintenanceVersion>,
+        is_typed: bool,
     ) -> Result<Answer, ClientError> {
         let path = format!("{}{}", session.address.prefix, call.path);
         let mut request = Request::new(call.method, &path)
@@ -385,8 +378,9 @@ impl Client {
             .header(USER_AGENT, AGENT)
             .header(VERSION, version.header()?)
             .body(call.body.clone());
-        if let Some(maintenance) = maintenance {
-            request = request.header(OPENSTACK_API_VERSION, maintenance.header());
+        if is_typed {
+            request =
+                request.header(OPENSTACK_API_VERSION, HeaderValue::from_static("baremetal-maintenance 1.1"));
         }
         if !call.body.is_empty() {
             request = request.header(CONTENT_TYPE, JSON);

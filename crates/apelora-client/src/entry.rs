@@ -9,12 +9,10 @@ use apelora_http::Method;
 use serde_json::json;
 
 use crate::client::{ApiCall, Page, Query, node_path, segment};
-use crate::{Client, ClientError, MaintenanceVersion};
+use crate::{Client, ClientError};
 
-/// The feature name used in the error message when the server is too old for typed entries.
+/// The feature name used in the error message when the server has no typed entries.
 const ENTRIES: &str = "a list of typed maintenance entries";
-/// The entry types that came with version 1.1 of the typed maintenance API.
-const TYPES_OF_1_1: [&str; 2] = ["legal_hold", "scheduled_window"];
 
 impl Page for NodeEntryPage {
     type Item = NodeEntry;
@@ -49,52 +47,17 @@ impl Client {
     /// Reads the windows of a node that have not started, the earliest first.
     pub async fn planned_windows(&self, node: &str) -> Result<Vec<MaintenanceEntry>, ClientError> {
         let path = format!("{}?planned=true", maintenance_path(node)?);
-        self.require_maintenance_1_1("a list of planned windows").await?;
         let call = ApiCall::new(Method::Get, path).requires_typed_maintenance(ENTRIES);
         Ok(self.call_json::<MaintenanceEntries>(&call).await?.maintenance)
     }
 
     /// Reads the entries that pass `filter`, of all nodes that the user may see.
-    ///
-    /// # Errors
-    /// Returns a [`ClientError`] if the request fails. All filters but `stale` need [`MaintenanceVersion::V1_1`].
     pub async fn entries_of_all_nodes(&self, filter: &EntryFilter) -> Result<Vec<NodeEntry>, ClientError> {
         let mut query = Query::default();
         for (name, value) in filter.pairs() {
-            if name != "stale" {
-                self.require_maintenance_1_1("this filter").await?;
-            }
             query.push(name, value);
         }
         self.pages::<NodeEntryPage>("/apelora/v1/maintenance", &query).await
-    }
-
-    /// Whether the server has version 1.1 of the typed maintenance API.
-    pub async fn has_maintenance_1_1(&self) -> Result<bool, ClientError> {
-        Ok(self.maintenance_version().await? >= Some(MaintenanceVersion::V1_1))
-    }
-
-    /// Fails unless the server has version 1.1 of the typed maintenance API. The error names `feature`.
-    pub async fn require_maintenance_1_1(&self, feature: &'static str) -> Result<(), ClientError> {
-        if self.has_maintenance_1_1().await? {
-            Ok(())
-        } else {
-            Err(ClientError::MaintenanceVersion { feature })
-        }
-    }
-
-    /// Fails if the server is too old for the type or a field of `entry`.
-    pub async fn require_support_for(&self, entry: &NewMaintenanceEntry) -> Result<(), ClientError> {
-        let feature = if TYPES_OF_1_1.contains(&entry.entry_type.as_str()) {
-            "this type of hold"
-        } else if entry.reference.is_some() {
-            "a reference"
-        } else if entry.from.is_some() || entry.until.is_some() {
-            "a hold with a start or an end"
-        } else {
-            return Ok(());
-        };
-        self.require_maintenance_1_1(feature).await
     }
 
     /// Creates `entry` on `node`, or plans it if it is a window that starts later.
@@ -113,7 +76,6 @@ impl Client {
         let call = ApiCall::new(Method::Post, maintenance_path(node)?)
             .json(entry)?
             .requires_typed_maintenance("a typed maintenance entry");
-        self.require_support_for(entry).await?;
         self.call_json(&call).await
     }
 

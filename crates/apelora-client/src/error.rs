@@ -68,21 +68,6 @@ pub enum ClientError {
         /// The highest API version that the server supports.
         server_max: Version,
     },
-    /// The client did not send the request, because it needs version 1.1 of the typed maintenance API.
-    #[error(
-        "{feature} needs version 1.1 of the typed maintenance API, which this server does not offer; upgrade the Apelora \
-         server, and its plugin or gateway if it runs beside Ironic"
-    )]
-    MaintenanceVersion {
-        /// The requested feature.
-        feature: &'static str,
-    },
-    /// The address does not serve the audit trail.
-    #[error(
-        "this address has no audit trail. Ironic and the gateway do not serve it: give the address of the Apelora server \
-         itself, which has a port of its own, such as --endpoint http://127.0.0.1:6386"
-    )]
-    NoAuditTrail,
     /// Client and server have no common API version.
     #[error(
         "this client supports the Bare Metal API up to version {max}, and the server only from {lowest} on",
@@ -94,7 +79,8 @@ pub enum ClientError {
     },
     /// The address has no such route.
     #[error(
-        "this address does not serve {0}; give the address of the Apelora server itself, not that of Ironic or a gateway"
+        "this address does not serve {0}; give the address of the Apelora server itself, not that of Ironic or a gateway. \
+         Beside Ironic, it has a port of its own, such as --endpoint http://127.0.0.1:6386"
     )]
     NotServed(String),
     /// A server of another version does not understand the request, or the client its answer.
@@ -136,7 +122,9 @@ impl ClientError {
     /// Whether a server of another version would fail like this.
     pub(crate) fn may_be_of_other_version(&self) -> bool {
         match self {
-            Self::Refused(refusal) => refusal.is_unknown_route() || refusal.is_unknown_argument(),
+            Self::Refused(refusal) => {
+                refusal.status == 406 || refusal.is_unknown_route() || refusal.is_unknown_argument()
+            }
             other => matches!(other, Self::Answer(_) | Self::UnreadableOutcome(_)),
         }
     }

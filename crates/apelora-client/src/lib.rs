@@ -7,8 +7,7 @@
 //!   catalogue then gives the API's address. [`parse_openstack_env`] reads the `OS_*` variables of the
 //!   `openstack` command.
 //! * **Versions** are negotiated. Requests use [`Version::MAX`] or the server's highest version. If a request
-//!   needs a newer server, it is not sent, and the error names both versions. The typed maintenance API has
-//!   versions of its own ([`MaintenanceVersion`]), which the client learns from discovery.
+//!   needs a higher one, it is not sent. Entries use version 1.1 of the typed maintenance API.
 //! * **Retries** are limited in number and time ([`RetryPolicy`]). The client retries only if the request
 //!   certainly had no effect: another operation has locked the node (409), or the server asks for a retry
 //!   (503). A duplicate (409) is not retried.
@@ -44,4 +43,4 @@ pub use history::HistoryRecord;
 pub use node::{Node, NodeSearch, PatchOp};
 pub use openstack_env::{OpenStackEnv, parse_openstack_env};
 pub use retry::RetryPolicy;
-pub use version::{MaintenanceVersion, Version};
+pub use version::Version;

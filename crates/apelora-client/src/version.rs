@@ -48,30 +48,6 @@ impl fmt::Display for Version {
     }
 }
 
-/// A version of the typed maintenance API.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum MaintenanceVersion {
-    /// Typed entries.
-    V1_0,
-    /// References, planned ends, legal holds, windows, and filters for the entries of all nodes.
-    V1_1,
-}
-
-impl MaintenanceVersion {
-    /// Returns the highest version that a server with the given `max_version` offers.
-    pub(crate) fn highest_up_to(max_version: &str) -> Self {
-        if Version::parse(max_version).is_some_and(|max| max.minor() >= 1) { Self::V1_1 } else { Self::V1_0 }
-    }
-
-    /// The value for the header `OpenStack-API-Version`.
-    pub(crate) const fn header(self) -> HeaderValue {
-        HeaderValue::from_static(match self {
-            Self::V1_0 => "baremetal-maintenance 1.0",
-            Self::V1_1 => "baremetal-maintenance 1.1",
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -154,7 +154,7 @@ mod tests {
             scope: "".into(),
             epoch: Some(1),
             action: "cluster.member.power_off".to_owned(),
-            outcome: "success".into(),
+            outcome: RecordOutcome::Success,
             reason_code: Some("powered_off".to_owned()),
             node_uuid: None,
             node_name: None,
@@ -174,7 +174,7 @@ mod tests {
         assert_eq!(audit_line(&node), "  audit: maintenance.asserted of n, success: It reads Off.");
 
         let checked = AuditRecord { action: BMC_CHECK_ACTION.to_owned(), ..row.clone() };
-        let failing = AuditRecord { outcome: "failed".into(), ..checked.clone() };
+        let failing = AuditRecord { outcome: RecordOutcome::Failed, ..checked.clone() };
         let lines = audit_lines(&[row.clone(), row, checked, failing, node]);
         assert!(lines[0].ends_with("success/powered_off (2 times)"), "{lines:?}");
         assert!(lines[1].contains("failed/powered_off: It reads Off."), "{lines:?}");

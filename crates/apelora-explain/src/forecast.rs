@@ -16,7 +16,6 @@ use apelora_fencing::{BootTime, MemberName, ProofKind, ReasonCode};
 use apelora_leader::Supervisor;
 use apelora_leader::recovery::RecoveryView;
 use apelora_leader::supervisor::MemberView;
-use apelora_status::OpenEnum;
 use apelora_status::forecast::{Doubt, Forecast, Gap};
 
 use crate::network_lease::why_unarmed;
@@ -46,8 +45,8 @@ pub fn forecasts(recovery: RecoveryView<'_>) -> BTreeMap<MemberName, Forecast> {
         let is_stored = member.row().is_some_and(|row| row.online);
         if !is_stored || facts.proof.is_some() || refusals.contains(&ReasonCode::Booting) {
             refusals.retain(|reason| *reason == ReasonCode::NotMapped && facts.network_lease.is_some());
-            let refusals = refusals.into_iter().map(OpenEnum::Known).collect();
-            let doubts = vec![OpenEnum::Known(Doubt::NotListedYet)];
+            let refusals = refusals.into_iter().collect();
+            let doubts = vec![Doubt::NotListedYet];
             return (facts.name.clone(), Forecast { refusals, doubts, ..Forecast::default() });
         }
         let mut doubts = Vec::new();
@@ -76,10 +75,10 @@ pub fn forecasts(recovery: RecoveryView<'_>) -> BTreeMap<MemberName, Forecast> {
             }
         };
         let forecast = Forecast {
-            proofs: ProofKind::ALL.iter().copied().filter(is_possible).map(OpenEnum::Known).collect(),
-            refusals: refusals.into_iter().map(OpenEnum::Known).collect(),
-            doubts: doubts.into_iter().map(OpenEnum::Known).collect(),
-            gaps: gaps(member, present, facts, is_overdue).chain(memory).map(OpenEnum::Known).collect(),
+            proofs: ProofKind::ALL.iter().copied().filter(is_possible).collect(),
+            refusals: refusals.into_iter().collect(),
+            doubts: doubts.into_iter().collect(),
+            gaps: gaps(member, present, facts, is_overdue).chain(memory).collect(),
         };
         (facts.name.clone(), forecast)
     };

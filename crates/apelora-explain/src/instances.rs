@@ -15,7 +15,6 @@ use apelora_leader::Supervisor;
 use apelora_leader::recovery::{
     Clearance, InstanceState, InstanceView, RecoveryView, RestartView, WARNING_DELAY,
 };
-use apelora_status::OpenEnum;
 use apelora_status::document::{InstanceStatus, PlanKind};
 use apelora_status::foreign_text::shell_quote;
 use apelora_status::text::{Describe as _, ObstacleText as _, StayText as _, instance_label};
@@ -61,7 +60,7 @@ pub(crate) fn instances(recovery: RecoveryView<'_>, member: &MemberName) -> Vec<
     let autostart_time = autostart_time(recovery, member);
     for (id, status) in &mut statuses {
         if supervisor.has_network_lease() {
-            status.valve_gap = recovery.instance(id).and_then(|entry| entry.valve_gap).map(OpenEnum::Known);
+            status.valve_gap = recovery.instance(id).and_then(|entry| entry.valve_gap);
         }
         describe_activity(recovery, member, autostart_time, id, status);
     }
@@ -261,7 +260,7 @@ fn waiting(status: InstanceStatus, cause: String) -> InstanceStatus {
 /// Describes a plan. `plan` is `None` while the members' capacity is unknown.
 fn plan_status(entry: InstanceView<'_>, plan: Option<RestartPlan>) -> InstanceStatus {
     let stays_because = match plan {
-        Some(RestartPlan::Stay(reason)) => Some(OpenEnum::Known(reason)),
+        Some(RestartPlan::Stay(reason)) => Some(reason),
         _ => None,
     };
     let (kind, target, sentence) = match plan {
@@ -283,7 +282,7 @@ fn plan_status(entry: InstanceView<'_>, plan: Option<RestartPlan>) -> InstanceSt
     InstanceStatus {
         project: entry.id.project.to_string(),
         name: entry.id.name.to_string(),
-        plan: OpenEnum::Known(kind),
+        plan: kind,
         target,
         step: None,
         sentence,
@@ -307,9 +306,9 @@ fn restart_status(row: &RecoveryRow) -> InstanceStatus {
     InstanceStatus {
         project: row.project.clone(),
         name: row.instance.clone(),
-        plan: OpenEnum::Known(kind),
+        plan: kind,
         target: row.target.clone(),
-        step: Some(OpenEnum::Known(row.step)),
+        step: Some(row.step),
         sentence: String::new(),
         needs_person: false,
         location: None,

@@ -7,7 +7,6 @@ use apelora_fencing::{BootTime, MemberName};
 use apelora_leader::supervisor::Supervisor;
 use apelora_lease::roster::peers_for_proof;
 use apelora_lease::{Phase, Reboot, Report, Round, Valve};
-use apelora_status::OpenEnum;
 use apelora_status::network_lease::NetworkLeaseStatus;
 use apelora_status::text::UnarmedText as _;
 use apelora_status::time::format_downtime;
@@ -54,11 +53,11 @@ pub(crate) fn network_lease_status(
     let addresses = round.map_or(&[][..], |round| round.addresses(name));
     let unanswered = round.map(|round| unanswered_addresses(round, name)).unwrap_or_default();
     Some(NetworkLeaseStatus {
-        valve: report.map(|report| OpenEnum::Known(report.valve)),
-        last_valve: if report.is_none() { view.last_valve().map(OpenEnum::Known) } else { None },
+        valve: report.map(|report| report.valve),
+        last_valve: if report.is_none() { view.last_valve() } else { None },
         is_released: round.is_some_and(|round| !round.has(name))
             || (has_no_valve && view.lease_wish(now) != Some(Ok(()))),
-        unarmed: unarmed.map(OpenEnum::Known),
+        unarmed: unarmed,
         clause,
         unheard: unheard.filter(|peer| supervisor.member(peer).is_up()).collect(),
         reboots_within_secs: if let Some(Reboot::Within(left)) = reboot {

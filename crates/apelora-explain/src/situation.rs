@@ -19,6 +19,7 @@ use apelora_fencing::guard::MeasuredValue;
 use apelora_fencing::obstacle::Obstacle;
 use apelora_fencing::stored_rows::{Boot, MemberRow, ProofRow, RecordStatus};
 use apelora_leader::supervisor::{Absence, Retries};
+use apelora_status::Product;
 use apelora_status::condition::{
     Condition, MemberState, inspection_hint, persistent_reason_text, transient_reason_text,
 };
@@ -26,7 +27,6 @@ use apelora_status::document::{Activity, CheckStatus, InstanceStatus, PlanKind};
 use apelora_status::foreign_text::shell_quote;
 use apelora_status::text::{Describe as _, ObstacleText as _, ProofText};
 use apelora_status::time::format_duration;
-use apelora_status::{OpenEnum, Product};
 use restarts::{RestartSummary, describe_instances_in_need};
 
 /// How long a member must leave probes unanswered before people are told. A busy member can miss one.
@@ -194,7 +194,7 @@ impl Situation<'_> {
             let cause = format!("if it fails, nothing restarts: {}", Obstacle::Healing(state).describe());
             return unprotected(ReasonCode::IncusHealingOn, cause);
         }
-        let check_error = self.check.and_then(|check| check.reason.as_ref()?.known());
+        let check_error = self.check.and_then(|check| check.reason);
         if let Some((reason, cause)) =
             check_error.and_then(|reason| Some((reason, persistent_reason_text(reason)?)))
         {
@@ -294,7 +294,7 @@ impl Situation<'_> {
             let first = mismatch.into_iter().chain(distrusted).chain(dry_run);
             first.chain(self.verdict.findings.iter().filter_map(|finding| finding.refusal))
         };
-        let failed_check = self.check.and_then(|check| check.reason.as_ref()?.known());
+        let failed_check = self.check.and_then(|check| check.reason);
         // Only a pass begins a power-off, and the latest may have come too early, or have chosen another member.
         let is_undecided = self.is_untouched
             && self.last_failure.and_then(persistent_reason_text).is_none()
@@ -464,8 +464,7 @@ impl Situation<'_> {
 
     /// Whether instances are down for as long as the member is.
     fn has_waiting_instances(&self) -> bool {
-        let is_stopped =
-            |instance: &InstanceStatus| instance.activity == Some(OpenEnum::Known(Activity::Stopped));
+        let is_stopped = |instance: &InstanceStatus| instance.activity == Some(Activity::Stopped);
         self.instances.iter().any(|instance| instance.plan != PlanKind::Move && !is_stopped(instance))
     }
 

@@ -19,7 +19,7 @@ use apelora_status::document::{
     StatusDocument,
 };
 use apelora_status::text::{Describe, ReasonText as _};
-use apelora_status::{OpenEnum, Product, storage_lease};
+use apelora_status::{Product, storage_lease};
 
 use crate::forecast::forecasts;
 use crate::instances::away::away_instances;
@@ -149,11 +149,6 @@ impl StatusBuilder {
         }
     }
 
-    /// The switch that `apelora enable` and `disable` set, as last read.
-    pub const fn enabled(&self) -> Option<bool> {
-        self.stored.enabled
-    }
-
     /// Builds the document, without the worker's name and settings and the members' health.
     ///
     /// `wall_clock` is the time since the Unix epoch.
@@ -179,6 +174,7 @@ impl StatusBuilder {
             world: world.clone(),
         });
         StatusDocument {
+            version: apelora_status::VERSION.to_owned(),
             worker: String::new(),
             dry_run: supervisor.is_dry_run(),
             pass,
@@ -210,7 +206,7 @@ impl StatusBuilder {
             (supervisor.world()?, supervisor.decision()?.verdict(name)?, supervisor.member(name));
         let check = self.checks.get(name).map(|(at, reading)| CheckStatus {
             age_ms: millis(now.since(*at)),
-            reason: reading.reason.map(OpenEnum::Known),
+            reason: reading.reason,
             detail: reading.detail.clone(),
         });
         let power_off = supervisor.in_progress().filter(|(target, _)| *target == name).map(|(_, record)| {
@@ -260,12 +256,12 @@ impl StatusBuilder {
         let is_known_unsent = member.alive_at().is_some() && situation.facts.last_send.is_none();
         let power = |(at, power): &(BootTime, PowerState)| PowerStatus {
             age_ms: millis(now.since(*at)),
-            state: OpenEnum::Known(*power),
+            state: *power,
         };
         Some(MemberStatus {
             member: name.clone(),
-            condition: Some(condition),
-            action: OpenEnum::Known(verdict.action),
+            condition,
+            action: verdict.action,
             sentence,
             guards,
             check,
@@ -339,7 +335,7 @@ pub fn storage_lease_problems(supervisor: &Supervisor) -> Vec<String> {
 fn mapped_status(member: &MemberName, entry: &MapEntry) -> MappedStatus {
     MappedStatus {
         member: member.clone(),
-        provider: OpenEnum::Known(entry.provider()),
+        provider: entry.provider(),
         target: entry.target(),
         uuid: entry.identity.uuid().map(|uuid| uuid.to_string()),
         secrets: entry.secrets().map(|name| name.as_str().to_owned()).collect(),

@@ -50,7 +50,20 @@ impl fmt::Debug for MapSha {
 }
 
 /// The protocol used to control a member's power.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, IntoStaticStr)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    IntoStaticStr,
+    strum::Display
+)]
 #[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "lowercase")]
 pub enum Provider {
@@ -281,7 +294,7 @@ impl MapEntry {
             self.node,
             self.second.as_ref().map(|second| second.digest()),
         ]);
-        // An entry without this key keeps the digest that older versions compute.
+        // Only a key that is present counts, as for the other providers.
         if let Access::Redfish { chassis, .. } = &self.access
             && let Some(items) = meaning.as_array_mut()
         {

@@ -23,7 +23,6 @@ pub mod chassis;
 pub mod cluster_view;
 pub mod decide;
 pub mod decision_input;
-pub mod dry_run;
 pub mod guard;
 pub mod identity;
 pub mod ids;

@@ -19,7 +19,7 @@ use crate::time::BootTime;
 
 /// The power state that a BMC reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[derive(Serialize, Deserialize, EnumString, IntoStaticStr)]
+#[derive(Serialize, Deserialize, EnumString, IntoStaticStr, strum::Display)]
 pub enum PowerState {
     /// On.
     On,

@@ -10,7 +10,7 @@ use crate::reason::ReasonCode;
 
 /// The kind of proof that a member is off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[derive(Serialize, Deserialize, EnumString, VariantArray, IntoStaticStr)]
+#[derive(Serialize, Deserialize, EnumString, VariantArray, IntoStaticStr, strum::Display)]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
 pub enum ProofKind {

@@ -36,7 +36,7 @@ impl fmt::Display for InstanceId {
 
 /// The progress of an instance's restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[derive(Serialize, Deserialize, EnumString, VariantArray, IntoStaticStr)]
+#[derive(Serialize, Deserialize, EnumString, VariantArray, IntoStaticStr, strum::Display)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum RestartStep {

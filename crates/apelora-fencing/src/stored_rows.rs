@@ -18,7 +18,7 @@ use crate::storage_lease::RecordedLease;
 
 /// The status of a fence record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[derive(Serialize, Deserialize, EnumString, VariantArray, IntoStaticStr)]
+#[derive(Serialize, Deserialize, EnumString, VariantArray, IntoStaticStr, strum::Display)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum RecordStatus {
@@ -75,7 +75,18 @@ pub struct OpenRecord {
 }
 
 /// Why a proof no longer counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, EnumString, IntoStaticStr)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    EnumString,
+    IntoStaticStr,
+    strum::Display
+)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum VoidReason {
@@ -90,6 +101,7 @@ pub enum VoidReason {
 
 /// What a stored piece of evidence is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
+#[derive(EnumString, strum::Display)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum EvidenceTopic {
@@ -329,7 +341,6 @@ pub struct MemberColumns<P> {
 }
 
 impl<P> MemberColumns<P> {
-
     /// Whether the member's node has a power lock of any kind.
     pub const fn is_locked(&self) -> bool {
         self.power_locked || self.shutdown_lock.is_some()

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use apelora_api::{Availability, Downtime, Downtimes, OpenEnum, PERIOD_DAYS, StillDown, WatchedPeriod};
+use apelora_api::{Availability, Downtime, Downtimes, PERIOD_DAYS, StillDown, WatchedPeriod};
 use apelora_fencing::MemberName;
 use apelora_status::outage::{Cause, Gap, Outage, UnixTime};
 
@@ -106,7 +106,7 @@ pub fn availability(input: &AvailabilityInput<'_>) -> Availability {
             project: project.map(str::to_owned),
             name: name.to_owned(),
             periods: periods.collect(),
-            still: still.map(OpenEnum::Known),
+            still: still,
         }
     };
     let watched = |&(days, start): &(u16, UnixTime)| {
@@ -145,7 +145,7 @@ pub fn availability_sentences(all: &Availability, period: &WatchedPeriod) -> Str
     };
     let present = |rows: &[Downtimes], noun: &str, still: StillDown, word: &str| match rows
         .iter()
-        .filter(|it| it.still == Some(OpenEnum::Known(still)))
+        .filter(|it| it.still == Some(still))
         .count()
     {
         0 => String::new(),

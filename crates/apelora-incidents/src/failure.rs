@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use apelora_api::{AuditRow, Incident, IncidentStart, IncidentState, OpenEnum};
+use apelora_api::{AuditRow, Incident, IncidentStart, IncidentState};
 use apelora_fencing::{Incarnation, MemberName};
 use apelora_status::outage::{
     CLUSTER, CLUSTER_OUTAGE_BEGAN, CLUSTER_OUTAGE_ENDED, Cause, INCIDENT_ENDED, InstanceEnd, Outage,
@@ -207,9 +207,9 @@ impl Failure {
             id: self.id(),
             member: if cluster.is_some() { String::new() } else { outage.member.to_string() },
             members: cluster.iter().flat_map(|it| it.members(|_| true)).collect(),
-            state: OpenEnum::Known(state),
+            state: state,
             began_at: iso(server.from),
-            start: OpenEnum::Known(self.start()),
+            start: self.start(),
             restarted_at: self.started(false).map(|(_, at)| iso(at)),
             returned_at: server.until.map(iso),
             away_secs,

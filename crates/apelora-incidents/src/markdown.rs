@@ -59,7 +59,7 @@ pub fn markdown(detail: &IncidentDetail) -> String {
         text.push_str("\n## Evidence\n\n| Time (UTC) | Source | Result | Details |\n|---|---|---|---|\n");
     }
     for row in records.iter().flat_map(|record| record.evidence.iter().flatten()) {
-        let cells = [readable(&row.at), escape(row.kind.as_str()), escape(&row.outcome), escape(&row.detail)];
+        let cells = [readable(&row.at), escape(row.kind.into()), escape(&row.outcome), escape(&row.detail)];
         let _ = writeln!(text, "| {} |", cells.join(" | "));
     }
     text.push_str("\n## Notes\n\n");

@@ -36,7 +36,7 @@ mod view;
 use std::collections::BTreeMap;
 
 use apelora_fencing::obstacle::Obstacle;
-use apelora_fencing::recovery::{InstanceId, RecoveryRow, RestartStep, StoredRestart};
+use apelora_fencing::recovery::{InstanceId, RecoveryRow, StoredRestart};
 use apelora_fencing::{BootTime, Incarnation, MemberName, Ticket};
 
 use self::context::{Poll, RETRY_PAUSE, RecoveryContext};
@@ -176,18 +176,7 @@ impl Recovery {
     }
 
     /// Takes over a restart that an earlier leader stored.
-    fn resume(&mut self, cx: &RecoveryContext<'_>, mut stored: StoredRestart) {
-        // A failure that was stored before schema 9 does not say whether somebody has dealt with it. Once its
-        // member has been back, it counts only if the instance still waits for a start.
-        let row = &mut stored.row;
-        if row.is_unresolved() && row.tried.is_empty() && !row.moved {
-            let has_returned =
-                cx.supervisor.member(&row.member).row().is_some_and(|now| now.incarnation > row.incarnation);
-            let settings = self.inventory.settings(&InstanceId::new(&row.project, &row.instance));
-            let waits =
-                row.step == RestartStep::ProofLost && settings.is_some_and(|settings| settings.should_run());
-            row.settled = has_returned && !waits;
-        }
+    fn resume(&mut self, cx: &RecoveryContext<'_>, stored: StoredRestart) {
         let (key, restart) = (RestartKey::from(&stored.row), Restart::resumed(cx.now, stored));
         self.old_server(&key.member).update(cx, &key.member);
         self.restarts.insert(key.clone(), restart);

@@ -286,7 +286,7 @@ impl Edge<'_> {
         notice::log_change(&mut self.valve, Some(format!("This member is {state}.")));
     }
 
-    /// Handles the flag of an opening. An older program leaves no note beside it, nor does one that finds /run full.
+    /// Handles the flag of an opening. It has no note beside it if /run was full.
     fn mark_opening(&mut self, agent: &mut Agent) {
         agent.on_opening(*self.latest_opening.insert(opening::draw()), &mut self.host);
     }

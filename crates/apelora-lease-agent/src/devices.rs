@@ -62,7 +62,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// `own` are the member's addresses in the roster. An older agent names none, and then all addresses are claimed.
+    /// `own` are the member's addresses in the roster. If there are none, all addresses are claimed.
     pub fn read(own: &[IpAddr]) -> Result<Self> {
         let unreadable = |error| format!("the network devices cannot be listed: {error}");
         Self::of(&netlink::links().map_err(unreadable)?, &netlink::addresses().map_err(unreadable)?, own)

@@ -12,7 +12,7 @@ const RELEASE_TIME: Duration = Duration::from_secs(40);
 /// How long their agents may take to start and to probe their valves.
 pub(crate) const TRIAL_TIME: Duration = Duration::from_secs(60);
 
-/// The hindrance that only a new roster ends. Commands of other versions compare this text.
+/// The hindrance that only a new roster ends. Commands compare this text, so it is part of the wire format.
 pub const OPEN_VSWITCH_IS_NEW: &str = "the lease did not cover its Open vSwitch when it was switched on; run `apelora network-lease enable` again";
 
 /// What a person asks for.

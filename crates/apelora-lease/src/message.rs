@@ -1,7 +1,6 @@
 //! What agents and the leader say to each other.
 //!
-//! The order of variants and fields is the format on the wire. Only add variants, at the end. Versions up to 0.3.0
-//! drop a message that has more fields than they know.
+//! The order of variants and fields is the format on the wire. Only add variants, at the end.
 
 use std::time::Duration;
 
@@ -146,7 +145,7 @@ pub struct Report {
 pub struct OwnRecord {
     /// The time since it started or took its roster, rounded as [`Record::promised_ms`] is.
     pub age_ms: u64,
-    /// For how long it has heard enough peers for a lease; `None` if it is barred, or its version is too old.
+    /// For how long it has heard enough peers for a lease; `None` if it is barred, or does not report it.
     pub connected_for: Option<Duration>,
     /// When its valve was last closed.
     pub closure: Option<Closure>,

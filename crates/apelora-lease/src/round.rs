@@ -233,7 +233,7 @@ impl Round {
         })
     }
 
-    /// Whether the member's state is older than what its peers know of it. An agent up to 0.3.0 does not notice that.
+    /// Whether the member's state is older than what its peers know of it.
     pub fn is_rolled_back(&self, member: &str) -> bool {
         // A state that was lost has no records.
         let report = self.report(member).filter(|report| report.peers.iter().any(|it| it.boot > 0));

@@ -2,9 +2,9 @@
 //!
 //! A datagram is the format's version, the sender's seat, the receiver's seat, the message in postcard's encoding, and
 //! an HMAC-SHA-256 of the roster and all that. Nothing is parsed before the HMAC is verified. Bytes between the message
-//! and the HMAC are ignored, so that a later version can add fields.
+//! and the HMAC are ignored. The format never changes, because an armed member must not lose its peers to an upgrade.
 //!
-//! Leaders up to 0.3.0 drop such datagrams. So a report's [`OwnRecord`] travels in the [`Record`] of the sender's seat:
+//! A report's [`OwnRecord`] travels in the [`Record`] of the sender's seat:
 //!
 //! * `promised_ms` is the agent's age, and `boot` is its closure: a number of 6 bits, then two times.
 //! * If `bar` is 1, `boot_known_secs` is the time until the reboot. Otherwise it is the time for which it was connected.
@@ -100,7 +100,7 @@ fn encode_own(own: OwnRecord) -> Record {
     Record { boot: closure, bar, promised_ms: own.age_ms, boot_known_secs, ..Record::default() }
 }
 
-/// An agent of 0.2.0 sends only its age, and never postpones its reboot.
+/// The record may hold only the age. A barred agent then reboots at the usual time.
 fn decode_own(record: Record, valve: Valve) -> OwnRecord {
     let (number, time) = (record.boot >> (2 * TIME_BITS), |bits: u64| Duration::from_secs(bits & TIME_MAX));
     let closure = Closure { number, from: time(record.boot >> TIME_BITS), until: time(record.boot) };

@@ -110,7 +110,7 @@ pub fn find(name: &str) -> Option<&'static EntryType> {
 
 /// Whether the type `name` is reserved for entries that Apelora creates itself.
 ///
-/// Policy alone decides who may release such entries. An unknown type, perhaps from a newer Apelora, counts
+/// Policy alone decides who may release such entries. An unknown type counts
 /// as not reserved, so the stricter release rules apply to it.
 pub fn is_reserved(name: &str) -> bool {
     find(name).is_some_and(|t| t.reserved)

@@ -40,8 +40,6 @@ pub struct HoldEvent {
 }
 
 /// What happened to a hold.
-///
-/// Older servers skip an event without `released`, so they cannot announce a planned window as placed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum HoldChange {

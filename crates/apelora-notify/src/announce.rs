@@ -102,7 +102,7 @@ pub struct Announced {
 pub fn announce(memory: &Memory, input: &Input<'_>) -> Announced {
     let Input { now, status, proofs, listeners, .. } = *input;
     // All servers share the memory. If their verdicts took turns in it, none would last long enough to be sent.
-    let doubt_since = (status.level() == Level::Unknown).then(|| memory.doubt_since.unwrap_or(now));
+    let doubt_since = (status.level == Level::Unknown).then(|| memory.doubt_since.unwrap_or(now));
     if doubt_since.is_some_and(|since| now.abs_diff(since) < DOUBT_WAIT) {
         let memory = Memory { doubt_since, ..memory.clone() };
         return Announced { memory, messages: Vec::new(), covers_hold_events: false };
@@ -168,6 +168,6 @@ pub fn announce(memory: &Memory, input: &Input<'_>) -> Announced {
 /// `failing` says for each target that takes messages whether it keeps failing.
 pub fn may_beat(status: &Status, failing: &[bool]) -> bool {
     let is_watched =
-        status.level() != Level::Unknown && status.findings.iter().all(|f| f.code != FindingCode::NoLeader);
+        status.level != Level::Unknown && status.findings.iter().all(|f| f.code != FindingCode::NoLeader);
     is_watched && (failing.is_empty() || failing.contains(&false))
 }

@@ -44,6 +44,11 @@ pub enum Diagnosis {
     },
     /// Any other database, with the reason why the latest check failed.
     Other(String),
+    /// The database belongs to another version than this host has, and no worker of that version runs.
+    NoWorker {
+        /// Why this host's agent has failed to upgrade it, if it has tried.
+        problem: Option<String>,
+    },
 }
 
 /// The state of one host's outage notifications. It equals the default while there is nothing to track.
@@ -75,6 +80,8 @@ struct Outage {
     has_required_action: bool,
     /// The agent's commands that those notifications named.
     commands: BTreeSet<String>,
+    /// Whether the latest notification was about an unfinished upgrade.
+    is_upgrade: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -136,8 +143,9 @@ impl OutageMemory {
         let Some(outage) = &mut self.outage else { return };
         let report = match diagnosis {
             Diagnosis::Reported(report) => Some(report),
-            Diagnosis::Probed { .. } | Diagnosis::Other(_) => None,
+            Diagnosis::Probed { .. } | Diagnosis::Other(_) | Diagnosis::NoWorker { .. } => None,
         };
+        outage.is_upgrade = matches!(diagnosis, Diagnosis::NoWorker { .. });
         let requires_action = outage.requires_action(report, self.clock);
         let occasion = match outage.notified_at {
             _ if !requires_action => text::Occasion::Waiting,
@@ -165,7 +173,12 @@ impl OutageMemory {
             let works_since = *outage.works_since.get_or_insert(clock);
             if clock.saturating_sub(works_since) >= SETTLING {
                 if outage.notified_at.is_some() {
-                    let message = stamp(text::available(host, works_since.saturating_sub(outage.since)));
+                    let time = works_since.saturating_sub(outage.since);
+                    let message = stamp(if outage.is_upgrade {
+                        text::worker_runs(time)
+                    } else {
+                        text::available(host, time)
+                    });
                     for recipient in self.recipients.values_mut() {
                         recipient.pending =
                             recipient.is_alerted.then(|| Pending::new(message.clone(), clock));

@@ -24,8 +24,7 @@ pub struct Recovery {
 
 /// Returns the recoveries that are not yet in `notified`, oldest first, and adds them. `recoveries` is newest first.
 ///
-/// `notified` is the map of the proof memory. A 0.3.0 server preserves its entries but would drop a new field, which
-/// would repeat these notifications during an upgrade.
+/// `notified` is the map of the proof memory.
 pub(crate) fn take_new<'a>(
     notified: &mut BTreeMap<String, i64>,
     recoveries: &'a [Recovery],
@@ -37,7 +36,7 @@ pub(crate) fn take_new<'a>(
     recoveries.iter().rev().filter(is_new).collect()
 }
 
-/// Describes a recovery. It uses an existing topic, because a 0.3.0 server cannot deliver a message with a new one.
+/// Describes a recovery. Its topic is the documented `recovery.missed`.
 pub(crate) fn describe(recovery: &Recovery) -> Content {
     const CHECK: &str = "apelora node maintenance list";
     let Recovery { host, is_manual, missing, may_have_lost_commits, .. } = recovery;

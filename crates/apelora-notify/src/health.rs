@@ -26,10 +26,7 @@ struct AnnouncedHealth {
 }
 
 fn readings(status: &Status) -> impl Iterator<Item = (&String, Health)> {
-    status
-        .servers
-        .iter()
-        .filter_map(|ServerStatus { name, health, .. }| Some((name, health.as_ref()?.known()?)))
+    status.servers.iter().filter_map(|ServerStatus { name, health, .. }| Some((name, (*health)?)))
 }
 
 impl HealthMemory {

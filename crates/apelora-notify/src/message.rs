@@ -21,7 +21,7 @@ pub enum Topic {
     /// A person is still needed.
     #[serde(rename = "verdict.reminder")]
     Reminder,
-    /// A host cannot use the database. It is never stored in the outbox, where a 0.3.0 server could not read it.
+    /// A host cannot use the database. It is never stored in the outbox.
     #[serde(rename = "database.unavailable")]
     DatabaseUnavailable,
     /// A host can use the database again. It is never stored in the outbox either.

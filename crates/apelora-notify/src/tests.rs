@@ -7,7 +7,7 @@ mod outages;
 
 use std::time::Duration;
 
-use apelora_api::{Finding, Level, OpenEnum, ServerStatus, Status};
+use apelora_api::{Finding, Level, ServerStatus, Status};
 use apelora_fencing::restart_plan::Health;
 use apelora_maintenance::json::{format_iso, parse_iso};
 use apelora_maintenance::{Entry, HoldChange, HoldEvent, Scope, WindowChange};
@@ -26,7 +26,7 @@ const HOUR: u64 = 3_600;
 fn finding(code: &str, level: Level, needs_person: bool, members: &[&str]) -> Finding {
     Finding {
         code: code.to_owned(),
-        level: OpenEnum::Known(level),
+        level: level,
         needs_person,
         members: members.iter().map(ToString::to_string).collect(),
         sentence: format!("{code}."),
@@ -40,7 +40,7 @@ fn status(s3: MemberState, findings: &[Finding], down: &[&str]) -> Status {
     let server = |name: &str| ServerStatus {
         name: name.to_owned(),
         state: if name == "s3" { s3 } else { MemberState::Healthy },
-        shown_state: None,
+        shown_state: apelora_api::ServerState::Online,
         sentence: String::new(),
         protected: findings.is_empty(),
         why_unprotected: None,
@@ -58,9 +58,7 @@ fn status(s3: MemberState, findings: &[Finding], down: &[&str]) -> Status {
         stays_away: Vec::new(),
     };
     Status {
-        level: OpenEnum::Known(
-            findings.iter().filter_map(|f| f.level.known()).max().unwrap_or(Level::Protected),
-        ),
+        level: findings.iter().map(|f| f.level).max().unwrap_or(Level::Protected),
         needs_person: findings.iter().any(|finding| finding.needs_person),
         headline: "The headline.".to_owned(),
         brief: apelora_api::Brief::default(),
@@ -643,7 +641,7 @@ fn a_double_run_reaches_every_target_at_once_even_during_a_recovery() {
         rig.sent.clear();
         let mut danger = before.clone();
         danger.findings.insert(0, finding("may_run_twice", Level::Down, true, &["s3"]));
-        (danger.level, danger.needs_person) = (OpenEnum::Known(Level::Down), true);
+        (danger.level, danger.needs_person) = (Level::Down, true);
         rig.play(&danger, 1);
         for target in ["all", "pager"] {
             let severities: Vec<_> = rig.contents(target).iter().map(|content| content.severity).collect();

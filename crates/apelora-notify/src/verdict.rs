@@ -110,7 +110,7 @@ impl VerdictMemory {
     pub(crate) fn greeting(&self, status: &Status, everything: bool) -> Content {
         let mut gist = Gist::of(status);
         let standing = gist.carry_over(&self.announced, status);
-        // An older version may have called a person to a cluster that the site has never had.
+        // The stored memory may be about a cluster that the site has never had.
         let earlier = self.description.clone().filter(|_| gist != self.announced && status.has_cluster());
         let is_current = earlier.is_none();
         let content =
@@ -161,7 +161,7 @@ impl VerdictMemory {
         // What has just appeared must not be hidden by good news.
         let occasion = self.occasion(now).filter(|occasion| !is_held || *occasion != Occasion::Settled)?;
 
-        let is_all_clear = status.level() == Level::Protected;
+        let is_all_clear = status.level == Level::Protected;
         let topic = match occasion {
             Occasion::Reminder => Topic::Reminder,
             Occasion::Summary => Topic::RecoveryFinished,

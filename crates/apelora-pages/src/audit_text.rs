@@ -56,11 +56,11 @@ pub(crate) fn outcome_badge(row: &AuditRow) -> Markup {
     let late_secs = row.evidence.as_ref().and_then(|evidence| evidence["late_seconds"].as_f64());
     html! {
         @if let Some(secs) = late_secs { (badge(Tone::Wait, &format!("{} late", format_secs(secs)))) " " }
-        @match row.outcome.known() {
-            Some(RecordOutcome::Success) => {}
+        @match row.outcome {
+            RecordOutcome::Success => {}
             // No label if Apelora itself chose not to act, for example by leaving an instance in place.
-            Some(RecordOutcome::Refused) if actor(&row.user) == APELORA => {}
-            Some(RecordOutcome::Refused) => { (badge(Tone::Wait, "refused")) " " }
+            RecordOutcome::Refused if actor(&row.user) == APELORA => {}
+            RecordOutcome::Refused => { (badge(Tone::Wait, "refused")) " " }
             _ => { (badge(Tone::Wrong, row.outcome.as_str())) " " }
         }
     }

@@ -1,6 +1,6 @@
 //! The Availability page: the downtime of each server and instance.
 
-use apelora_api::{Availability, Downtime, Downtimes, OpenEnum, PERIOD_DAYS, StillDown, WatchedPeriod};
+use apelora_api::{Availability, Downtime, Downtimes, PERIOD_DAYS, StillDown, WatchedPeriod};
 use apelora_incidents::availability_sentences;
 use apelora_status::text::instance_label;
 use apelora_status::time::format_downtime;
@@ -82,7 +82,7 @@ fn headline(clock: PageTime, all: &Availability, days: u16) -> Headline {
 fn tone(all: &Availability, period: &WatchedPeriod) -> Tone {
     let has_failed = |it: &Downtimes| it.within(period.days).unplanned_secs > 0;
     let mut rows = all.instances.iter().chain(&all.servers);
-    if rows.clone().any(|it| has_failed(it) && it.still == Some(OpenEnum::Known(StillDown::Down))) {
+    if rows.clone().any(|it| has_failed(it) && it.still == Some(StillDown::Down)) {
         Tone::Wrong
     } else if period.not_watched_secs > 0 || rows.any(|it| has_failed(it) || it.still.is_some()) {
         Tone::Wait
@@ -134,8 +134,7 @@ mod tests {
         ] {
             let period = WatchedPeriod { days: 30, watched_secs: 1, not_watched_secs, unknown_secs };
             let periods = vec![Downtime { days: 30, unplanned_secs, ..Downtime::default() }];
-            let web =
-                Downtimes { project: None, name: "web".into(), periods, still: still.map(OpenEnum::Known) };
+            let web = Downtimes { project: None, name: "web".into(), periods, still: still };
             let all = Availability {
                 known_since: None,
                 periods: vec![period],

@@ -47,7 +47,7 @@ pub(crate) fn bmc_url(entry: &MapEntry) -> Option<String> {
         return None;
     }
     let scheme = if scheme == "http" { "http" } else { "https" };
-    match entry.provider.known()? {
+    match entry.provider {
         Provider::Redfish => Some(format!("{scheme}://{authority}/")),
         Provider::Maas => Some(format!("{scheme}://{authority}/MAAS/")),
         // Its port is one of UDP.

@@ -1,11 +1,9 @@
 //! Renders the timeline of a server failure, with its evidence.
 
 use apelora_api::{
-    FenceRecord, Incident, IncidentStart, IncidentState, Instance, MemberDetail, OpenEnum, Recovery,
-    StoredProof,
+    FenceRecord, Incident, IncidentStart, IncidentState, Instance, MemberDetail, Recovery, StoredProof,
 };
 use apelora_fencing::Way;
-use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::stored_rows::{EvidenceTopic, RecordStatus};
@@ -135,24 +133,23 @@ fn steps(clock: Stopwatch<'_>, detail: &MemberDetail) -> Vec<FailureStep> {
     }
     if let Some(proof) = current_proof(detail) {
         let proven_at = Some(clock.at(&proof.at));
-        match proof.kind.known() {
-            Some(ProofKind::PowerOff) => {
+        match proof.kind {
+            ProofKind::PowerOff => {
                 let sent = record.filter(|record| record.sent == Some(true));
                 if let Some(sent_at) = sent.and_then(|record| record.permit_at.as_deref()) {
                     steps.push(step(Done, "Powered off", Some(clock.at(sent_at))));
                 }
                 steps.push(step(Done, "Its BMC reads Off", proven_at));
             }
-            Some(ProofKind::CutOff) => {
-                let bar = record.filter(|record| proof.kind.known() == Some(record.way().proof()));
+            ProofKind::CutOff => {
+                let bar = record.filter(|record| proof.kind == record.way().proof());
                 if let Some(barred_at) = bar.and_then(|record| record.permit_at.as_deref()) {
                     steps.push(step(Done, "Its boot was barred", Some(clock.at(barred_at))));
                 }
                 steps.push(step(Done, "Its network lease ended", proven_at));
             }
-            Some(ProofKind::Person) => steps.push(step(Done, "Fenced (confirmed manually)", proven_at)),
-            Some(ProofKind::LeaseDead) => steps.push(step(Done, "Its storage lease ended", proven_at)),
-            None => steps.push(step(Done, "Fenced", proven_at)),
+            ProofKind::Person => steps.push(step(Done, "Fenced (confirmed manually)", proven_at)),
+            ProofKind::LeaseDead => steps.push(step(Done, "Its storage lease ended", proven_at)),
         }
         steps.push(restart_step(clock, detail));
     } else {
@@ -219,7 +216,7 @@ fn restarts(detail: &MemberDetail) -> impl Iterator<Item = (&Instance, &Recovery
 }
 
 fn has_plan(instance: &Instance, plan: PlanKind) -> bool {
-    instance.plan.as_ref().and_then(OpenEnum::known) == Some(plan)
+    instance.plan == Some(plan)
 }
 
 /// Counts the instances that run again. Stopped ones are only moved, and the verdict does not count them either.
@@ -306,7 +303,7 @@ fn evidence(clock: PageTime, detail: &MemberDetail) -> Option<Markup> {
         let remedy = member
             .condition
             .obstacle()
-            .filter(|code| reason.code == *code)
+            .filter(|code| reason.code == code.as_str())
             .map(|code| code.remedy_for(&member.name));
         return Some(
             html! { "Last attempt: " (prose(sentence)) @if let Some(remedy) = remedy { " " (prose(&remedy)) } },
@@ -335,14 +332,14 @@ fn evidence(clock: PageTime, detail: &MemberDetail) -> Option<Markup> {
     })
 }
 
-/// Returns the display name of a BMC protocol.
-pub(crate) fn protocol_name(provider: &OpenEnum<Provider>) -> &str {
+/// Returns the name of a provider as people write it.
+pub(crate) fn protocol_name(provider: &str) -> &str {
     match provider {
-        OpenEnum::Known(Provider::Redfish) => "Redfish",
-        OpenEnum::Known(Provider::Ipmi) => "IPMI",
-        OpenEnum::Known(Provider::Maas) => "MAAS",
-        OpenEnum::Known(Provider::Lima) => "Lima",
-        OpenEnum::Other(name) => name,
+        "redfish" => "Redfish",
+        "ipmi" => "IPMI",
+        "maas" => "MAAS",
+        "lima" => "Lima",
+        other => other,
     }
 }
 
@@ -376,30 +373,28 @@ pub(crate) fn records(clock: PageTime, records: &[FenceRecord]) -> Markup {
 }
 
 fn outcome_label(record: &FenceRecord) -> &'static str {
-    match (record.way(), record.status.known()) {
-        (Way::Bar, Some(RecordStatus::Intent)) => "a bar is being prepared",
-        (Way::Bar, Some(RecordStatus::Sent)) => "the bar was sent",
-        (Way::Bar, Some(RecordStatus::Fenced)) => "fenced",
-        (Way::Bar, Some(RecordStatus::Failed)) => "the bar gave no proof",
-        (Way::Bar, Some(RecordStatus::Refused)) => "not barred",
-        (Way::PowerOff, Some(RecordStatus::Intent)) => "a power-off is being prepared",
-        (Way::PowerOff, Some(RecordStatus::Sent)) => "the power-off was sent",
-        (Way::PowerOff, Some(RecordStatus::Fenced)) => "fenced",
-        (Way::PowerOff, Some(RecordStatus::Failed)) => "the power-off did not succeed",
-        (Way::PowerOff, Some(RecordStatus::Refused)) => "not powered off",
-        (_, Some(RecordStatus::Superseded)) => "confirmed manually first",
-        (_, None) => "another result",
+    match (record.way(), record.status) {
+        (Way::Bar, RecordStatus::Intent) => "a bar is being prepared",
+        (Way::Bar, RecordStatus::Sent) => "the bar was sent",
+        (Way::Bar, RecordStatus::Fenced) => "fenced",
+        (Way::Bar, RecordStatus::Failed) => "the bar gave no proof",
+        (Way::Bar, RecordStatus::Refused) => "not barred",
+        (Way::PowerOff, RecordStatus::Intent) => "a power-off is being prepared",
+        (Way::PowerOff, RecordStatus::Sent) => "the power-off was sent",
+        (Way::PowerOff, RecordStatus::Fenced) => "fenced",
+        (Way::PowerOff, RecordStatus::Failed) => "the power-off did not succeed",
+        (Way::PowerOff, RecordStatus::Refused) => "not powered off",
+        (_, RecordStatus::Superseded) => "confirmed manually first",
     }
 }
 
-fn observation_label(kind: &OpenEnum<EvidenceTopic>) -> &str {
+fn observation_label(kind: &EvidenceTopic) -> &str {
     match kind {
-        OpenEnum::Known(EvidenceTopic::Incus) => "Cluster",
-        OpenEnum::Known(EvidenceTopic::Identity) => "BMC's identity",
-        OpenEnum::Known(EvidenceTopic::Power) => "Power",
-        OpenEnum::Known(EvidenceTopic::Send) => "Power-off sent",
-        OpenEnum::Known(EvidenceTopic::Lease) => "Network lease",
-        OpenEnum::Other(name) => name,
+        EvidenceTopic::Incus => "Cluster",
+        EvidenceTopic::Identity => "BMC's identity",
+        EvidenceTopic::Power => "Power",
+        EvidenceTopic::Send => "Power-off sent",
+        EvidenceTopic::Lease => "Network lease",
     }
 }
 

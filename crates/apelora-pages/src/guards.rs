@@ -68,10 +68,7 @@ pub(crate) fn list(guards: &[GuardOutcome], hidden: &[Guard]) -> Markup {
 /// Describes a satisfied guard, with its measured values.
 fn met_guard(guard: &GuardOutcome) -> Markup {
     html! {
-        @match (guard.guard.known().map(description), &guard.values) {
-            (Some(description), Some(values)) => { (description) span.quiet { " (" (values) ")" } }
-            (Some(description), None) => (description),
-            (None, _) => (prose(&guard.sentence)),
-        }
+        (description(guard.guard))
+        @if let Some(values) = &guard.values { span.quiet { " (" (values) ")" } }
     }
 }

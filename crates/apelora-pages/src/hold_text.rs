@@ -45,17 +45,16 @@ pub(crate) fn type_tag(entry_type: &str) -> Markup {
 ///
 /// If the API hides the name from this viewer, shows the author's role instead, such as "an operator".
 pub(crate) fn author(entry: &MaintenanceEntry) -> Markup {
-    let scope = entry.scope.known();
     html! {
-        @match (entry.author(), scope) {
+        @match (entry.author(), entry.scope) {
             // Beside Ironic, the faults that Ironic has found have its name.
             _ if entry.entry_type == entry_types::FAULT => span.quiet { (entry.asserted_by_name.as_deref().unwrap_or("Apelora")) },
             (Some(user), scope) => {
                 (user_text(user_name(user)))
-                @if let Some(scope @ (Scope::Owner | Scope::Lessee)) = scope { " " span.tag { (scope) } }
+                @if scope != Scope::System { " " span.tag { (scope) } }
             }
-            (None, Some(Scope::System)) => span.quiet { "an operator" },
-            (None, Some(Scope::Owner)) => span.quiet { "the owner" },
+            (None, Scope::System) => span.quiet { "an operator" },
+            (None, Scope::Owner) => span.quiet { "the owner" },
             (None, _) => span.quiet { "somebody else" },
         }
     }

@@ -111,12 +111,12 @@ pub(crate) fn tabs(is_availability: bool) -> Markup {
 
 /// Returns the tone and the label of an incident's state.
 pub(crate) fn state(incident: &Incident) -> (Tone, &'static str) {
-    match incident.state.known() {
-        Some(IncidentState::ServerAway) => (Tone::Wrong, "Server away"),
-        Some(IncidentState::ClusterAway) => (Tone::Wrong, "No answer"),
-        Some(IncidentState::InstancesDown) => (Tone::Wrong, "Instances down"),
-        Some(IncidentState::Ended) => (Tone::Fine, "Ended"),
-        Some(IncidentState::Unknown) | None => (Tone::Off, "Partly recorded"),
+    match incident.state {
+        IncidentState::ServerAway => (Tone::Wrong, "Server away"),
+        IncidentState::ClusterAway => (Tone::Wrong, "No answer"),
+        IncidentState::InstancesDown => (Tone::Wrong, "Instances down"),
+        IncidentState::Ended => (Tone::Fine, "Ended"),
+        IncidentState::Unknown => (Tone::Off, "Partly recorded"),
     }
 }
 

@@ -168,15 +168,15 @@ fn table(status: &Status, all: &Instances, instances: &[&PlacedInstance], has_se
 }
 
 fn activity(status: &Status, instance: &PlacedInstance) -> Markup {
-    match instance.activity.known() {
-        Some(Activity::Running) => badge(Tone::Fine, "Running"),
-        Some(Activity::Stopped) => badge(Tone::Off, "Stopped"),
-        Some(Activity::Down) if status.server(&instance.member).is_some_and(|server| server.planned_work) => {
+    match instance.activity {
+        Activity::Running => badge(Tone::Fine, "Running"),
+        Activity::Stopped => badge(Tone::Off, "Stopped"),
+        Activity::Down if status.server(&instance.member).is_some_and(|server| server.planned_work) => {
             badge(Tone::Wait, "Down")
         }
-        Some(Activity::Down) => badge(Tone::Wrong, "Down"),
-        Some(Activity::Error) => badge(Tone::Wrong, "Error"),
-        Some(Activity::Unknown) | None => badge(Tone::Wait, "Unknown"),
+        Activity::Down => badge(Tone::Wrong, "Down"),
+        Activity::Error => badge(Tone::Wrong, "Error"),
+        Activity::Unknown => badge(Tone::Wait, "Unknown"),
     }
 }
 

@@ -54,9 +54,7 @@ pub(crate) fn tone_and_label(status: &Status, member: &Member) -> (Tone, String)
 
 /// Returns the sentence that explains the member's condition.
 pub(crate) fn explanation(member: &Member) -> String {
-    // An older leader has no brief form.
-    let whole = (!member.has_work_lock()).then_some(&member.condition.sentence);
-    member.condition.brief.as_ref().or(whole).map(|clause| sentence(clause)).unwrap_or_default()
+    sentence(&member.condition.brief)
 }
 
 /// Whether the member's shutdown lock is its only power lock.

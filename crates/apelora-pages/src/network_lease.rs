@@ -1,6 +1,6 @@
 //! The card "Network lease" of a server's page.
 
-use apelora_api::{Member, NetworkLease, OpenEnum, ServerStatus, Status, Unarmed, Valve};
+use apelora_api::{Member, NetworkLease, ServerStatus, Status, Unarmed, Valve};
 use apelora_status::condition::MemberState;
 use maud::{Markup, html};
 
@@ -17,16 +17,15 @@ pub(crate) fn is_barred(member: &Member) -> bool {
 
 /// Renders the state of the valve.
 pub(crate) fn valve(lease: &NetworkLease) -> Markup {
-    let (tone, label) = match (&lease.valve, lease.unarmed.as_ref().and_then(OpenEnum::known)) {
-        (Some(OpenEnum::Known(Valve::Barred)), _) | (_, Some(Unarmed::Barred)) => (Tone::Off, "Barred"),
-        (Some(OpenEnum::Known(Valve::Open)), _) => (Tone::Fine, "Open"),
-        (Some(OpenEnum::Known(Valve::Released)), _) => (Tone::Off, "Released"),
-        (Some(OpenEnum::Known(Valve::Releasing)), _) => (Tone::Wait, "Releasing"),
-        (Some(OpenEnum::Known(Valve::Closed)), _) => (Tone::Wrong, "Closed"),
-        (Some(OpenEnum::Known(Valve::HoldsIncus)), _) => (Tone::Wrong, "Holds Incus back"),
-        (Some(OpenEnum::Known(Valve::OpenedByHand)), _) => (Tone::Wait, "Opened manually"),
-        (Some(OpenEnum::Known(Valve::NotEnrolled)), _) => (Tone::Wait, "Not enrolled"),
-        (Some(OpenEnum::Other(name)), _) => (Tone::Wait, name.as_str()),
+    let (tone, label) = match (&lease.valve, lease.unarmed) {
+        (Some(Valve::Barred), _) | (_, Some(Unarmed::Barred)) => (Tone::Off, "Barred"),
+        (Some(Valve::Open), _) => (Tone::Fine, "Open"),
+        (Some(Valve::Released), _) => (Tone::Off, "Released"),
+        (Some(Valve::Releasing), _) => (Tone::Wait, "Releasing"),
+        (Some(Valve::Closed), _) => (Tone::Wrong, "Closed"),
+        (Some(Valve::HoldsIncus), _) => (Tone::Wrong, "Holds Incus back"),
+        (Some(Valve::OpenedByHand), _) => (Tone::Wait, "Opened manually"),
+        (Some(Valve::NotEnrolled), _) => (Tone::Wait, "Not enrolled"),
         (None, _) => (Tone::Wait, "Unknown"),
     };
     badge(tone, label)
@@ -34,7 +33,7 @@ pub(crate) fn valve(lease: &NetworkLease) -> Markup {
 
 /// Renders whether the server would isolate itself after a failure.
 pub(crate) fn self_fencing(lease: &NetworkLease) -> Markup {
-    match lease.valve.as_ref().and_then(OpenEnum::known) {
+    match lease.valve {
         _ if lease.is_barred() => badge(Tone::Off, "Barred"),
         Some(Valve::Closed | Valve::Barred) => badge(Tone::Wrong, "Isolated"),
         Some(Valve::HoldsIncus) => badge(Tone::Wrong, "Incus waits for the lease"),

@@ -45,7 +45,7 @@ impl Versioned for Member {
 
 impl Versioned for Target {
     fn version(&self) -> String {
-        digest(&(&self.name, self.kind.to_string(), &self.host, self.only_needs_person))
+        digest(&(&self.name, &self.kind, &self.host, self.only_needs_person))
     }
 }
 

@@ -216,7 +216,7 @@ fn confirmation(viewer: &Viewer, detail: &MemberDetail) -> Markup {
 fn confirmation_form(viewer: &Viewer, member: &Member) -> Markup {
     let name = &member.name;
     let refused = viewer.refused_form(FormAction::ConfirmOff, None);
-    let power = member.power.as_ref().filter(|power| power.state.known().is_some_and(PowerState::is_running));
+    let power = member.power.as_ref().filter(|power| power.state.is_running());
     let (restart, danger) = match member.instances.restart {
         1 => ("Its instance can then fail over.".to_owned(), "it runs twice, and its"),
         number => {
@@ -478,14 +478,14 @@ fn bmc_card(viewer: &Viewer, detail: &MemberDetail, may_trust: bool) -> Markup {
             h2 { "BMC" }
             dl.facts {
                 dt { "Address" } dd {
-                    (protocol_name(&entry.provider)) " · " span.long { (entry.target) }
+                    (protocol_name(entry.provider.as_str())) " · " span.long { (entry.target) }
                     @if let Some(url) = failure_actions::bmc_url(entry) { " " a href=(url) rel="noreferrer" { "Open" } }
                 }
                 dt { "Hardware" } dd { @match &entry.uuid { Some(uuid) => code.long { (uuid) }, None => "not known" } }
                 dt { "Power" } dd {
                     @match &member.power {
                         Some(power) if !is_reading_current(member, power.age_secs) => (old_reading(clock, &power.state.to_string(), power.age_secs)),
-                        Some(power) => { (power_badge(power.state.known(), &power.state.to_string())) span.quiet { " read " (clock.age_secs(power.age_secs)) " ago" } }
+                        Some(power) => { (power_badge(power.state)) span.quiet { " read " (clock.age_secs(power.age_secs)) " ago" } }
                         None => span.quiet { @if member.check.is_some() { "not known" } @else { "not read yet" } },
                     }
                 }
@@ -523,11 +523,11 @@ fn bmc_card(viewer: &Viewer, detail: &MemberDetail, may_trust: bool) -> Markup {
     }
 }
 
-fn power_badge(power: Option<PowerState>, label: &str) -> Markup {
+fn power_badge(power: PowerState) -> Markup {
     let tone = match power {
-        Some(PowerState::On) => Tone::Fine,
-        Some(PowerState::Off) => Tone::Off,
+        PowerState::On => Tone::Fine,
+        PowerState::Off => Tone::Off,
         _ => Tone::Wait,
     };
-    badge(tone, label)
+    badge(tone, power.as_str())
 }

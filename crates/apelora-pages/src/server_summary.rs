@@ -1,6 +1,6 @@
 //! The summary at the top of a server's page: state, protection, instances and hardware health.
 
-use apelora_api::{MaintenanceEntry, Member, OpenEnum, ServerStatus, Status};
+use apelora_api::{MaintenanceEntry, Member, ServerStatus, Status};
 use apelora_fencing::restart_plan::Health;
 use apelora_maintenance::entry_types::HARDWARE_FAILURE;
 use maud::{Markup, html};
@@ -14,7 +14,7 @@ use crate::verdict;
 
 /// Returns the tone and name of the health that the server's BMC reports, if that is a warning or worse.
 pub(crate) fn bad_health(server: &ServerStatus) -> Option<(Tone, &'static str)> {
-    match server.health.as_ref().and_then(OpenEnum::known)? {
+    match server.health? {
         Health::Ok => None,
         Health::Warning => Some((Tone::Wait, "Warning")),
         Health::Critical => Some((Tone::Wrong, "Critical")),
@@ -53,8 +53,7 @@ fn health(clock: PageTime, server: &ServerStatus, member: &Member) -> Markup {
     let (tone, label) = match (bad_health(server), &server.health) {
         _ if is_unread || member.status.is_none() => return html! { span.quiet { "not known" } },
         (Some(bad), _) => bad,
-        (None, Some(OpenEnum::Known(_))) => (Tone::Fine, "OK"),
-        (None, Some(OpenEnum::Other(name))) => (Tone::Wait, name.as_str()),
+        (None, Some(_)) => (Tone::Fine, "OK"),
         (None, None) => return html! { span.quiet { "not reported" } },
     };
     match &member.power {

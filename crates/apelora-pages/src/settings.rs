@@ -1,6 +1,6 @@
 //! The Settings page.
 
-use apelora_api::{MapEntry, OpenEnum, Setting, Settings, Target};
+use apelora_api::{MapEntry, Setting, Settings, Target};
 use apelora_status::document::{MapCondition, ValueSource};
 use maud::{Markup, html};
 
@@ -75,9 +75,9 @@ fn headline(settings: &Settings) -> Headline {
             .with_detail(settings.leader.sentence.as_str());
     }
     let valid = format!("The BMC map is valid and names the BMCs of {entries}.");
-    let (tone, title) = match map.condition.known() {
-        Some(MapCondition::Valid) => (Tone::Fine, valid.as_str()),
-        Some(MapCondition::None) => (Tone::Wait, "There is no BMC map, so no server is ever powered off."),
+    let (tone, title) = match map.condition {
+        MapCondition::Valid => (Tone::Fine, valid.as_str()),
+        MapCondition::None => (Tone::Wait, "There is no BMC map, so no server is ever powered off."),
         _ => (Tone::Wrong, "The BMC map is invalid. No server is powered off until it is corrected."),
     };
     let problems = map.problem.iter().chain(&map.warnings);
@@ -92,7 +92,7 @@ fn map_table(entries: &[MapEntry]) -> Markup {
                 @for entry in entries {
                     tr {
                         th scope="row" { a href=(server_url(&entry.member)) { (entry.member) } }
-                        td data-label="BMC" { (protocol_name(&entry.provider)) " · " span.long { (entry.target) } }
+                        td data-label="BMC" { (protocol_name(entry.provider.as_str())) " · " span.long { (entry.target) } }
                         td data-label="Hardware" { @if let Some(uuid) = &entry.uuid { code.long { (uuid) } } }
                         td data-label="Secrets" { @for secret in &entry.secrets { code.long { (secret) } " " } }
                     }
@@ -157,13 +157,13 @@ fn key_and_meaning(name: &str) -> Option<(&'static str, &'static str)> {
     })
 }
 
-fn source_label(source: &OpenEnum<ValueSource>) -> Markup {
+fn source_label(source: &ValueSource) -> Markup {
     html! {
-        @match source.known() {
-            Some(ValueSource::Default) => span.quiet { "default" },
-            Some(ValueSource::File) => "configuration file",
-            Some(ValueSource::Flag) => "command line",
-            Some(ValueSource::Environment) | None => (source),
+        @match source {
+            ValueSource::Default => span.quiet { "default" },
+            ValueSource::File => "configuration file",
+            ValueSource::Flag => "command line",
+            ValueSource::Environment => "environment",
         }
     }
 }

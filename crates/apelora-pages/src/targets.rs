@@ -48,7 +48,7 @@ pub(crate) fn card(viewer: &Viewer, targets: &[Target], permissions: SettingsPer
 fn row(viewer: &Viewer, target: &Target, permissions: SettingsPermissions) -> Markup {
     let name = &target.name;
     let gets = match target.only_needs_person {
-        _ if target.kind == TargetKind::Heartbeat => "a sign of life",
+        _ if target.kind == TargetKind::Heartbeat.as_str() => "a sign of life",
         true => "what requires action",
         false => "everything",
     };

@@ -41,7 +41,7 @@ pub(crate) fn headline(status: &Status) -> Headline {
 
 /// The colour of the verdict. It is red only if a person is needed now, or if nobody can tell.
 pub(crate) fn tone(status: &Status) -> Tone {
-    match status.level() {
+    match status.level {
         Level::Protected => Tone::Fine,
         Level::Unknown => Tone::Wrong,
         Level::Down if status.findings.iter().any(Finding::is_urgent) => Tone::Wrong,
@@ -189,16 +189,14 @@ fn settings_card(finding: &Finding) -> Option<(&'static str, &'static str)> {
 }
 
 fn urgency(finding: &Finding) -> Markup {
-    match (finding.level.known(), finding.needs_person) {
-        (Some(Level::Protected), _) => html! {},
-        (Some(Level::Down), true) => badge(Tone::Wrong, "Action required"),
-        (Some(Level::AtRisk), true) => badge(Tone::Wait, "At risk"),
-        (Some(Level::Down), false) if finding.code == FindingCode::LockedAndSilent => {
-            badge(Tone::Wait, "Locked")
-        }
-        (Some(Level::Down), false) => badge(Tone::Wait, "In progress"),
-        (Some(Level::AtRisk), false) => badge(Tone::Wait, "For now"),
-        (Some(Level::Unknown) | None, _) => badge(Tone::Wrong, "Unknown"),
+    match (finding.level, finding.needs_person) {
+        (Level::Protected, _) => html! {},
+        (Level::Down, true) => badge(Tone::Wrong, "Action required"),
+        (Level::AtRisk, true) => badge(Tone::Wait, "At risk"),
+        (Level::Down, false) if finding.code == FindingCode::LockedAndSilent => badge(Tone::Wait, "Locked"),
+        (Level::Down, false) => badge(Tone::Wait, "In progress"),
+        (Level::AtRisk, false) => badge(Tone::Wait, "For now"),
+        (Level::Unknown, _) => badge(Tone::Wrong, "Unknown"),
     }
 }
 

@@ -77,7 +77,6 @@ pub struct Condition {
     /// Whether the state lasts until a person acts.
     pub needs_person: bool,
     /// Whether the member will be switched off automatically soon.
-    #[serde(default)]
     pub will_be_switched_off: bool,
     /// Whether the member is unreachable and within its boot time, even if it is locked or evacuated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -93,17 +92,14 @@ pub struct Condition {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unlabelled: Option<String>,
     /// The sentence without "not fenced", the command that confirms, and a person's power lock, whose reason is user text.
-    ///
-    /// It is `None` if the leader's version is too old.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub brief: Option<String>,
+    pub brief: String,
 }
 
 impl Condition {
     /// Creates a condition that needs no person.
     pub fn new(state: MemberState, sentence: String) -> Self {
         let will_be_switched_off = state == MemberState::BeingSwitchedOff;
-        let brief = Some(sentence.clone());
+        let brief = sentence.clone();
         Self {
             state,
             needs_person: false,
@@ -124,9 +120,9 @@ impl Condition {
 
     /// Adds a clause.
     pub fn with_clause(self, clause: &str) -> Self {
-        let is_whole = self.brief.as_ref() == Some(&self.sentence);
+        let is_whole = self.brief == self.sentence;
         let longer = self.with_aside(clause);
-        Self { brief: if is_whole { Some(longer.sentence.clone()) } else { longer.brief }, ..longer }
+        Self { brief: if is_whole { longer.sentence.clone() } else { longer.brief }, ..longer }
     }
 
     /// Sets the stable name of the reason.
@@ -157,9 +153,9 @@ impl Condition {
             format!("unknown: no worker has checked it for {}", format_duration(age)),
         );
         let Some(last) = last else { return unknown };
-        let brief = last.brief.as_ref().map(|brief| format!("{}; before that: {brief}", unknown.sentence));
+        let brief = format!("{}; before that: {}", unknown.sentence, last.brief);
         let unknown = unknown.with_aside(&format!("before that: {}", last.sentence));
-        Self { brief: brief.or(unknown.brief), needs_person: last.needs_person, ..unknown }
+        Self { brief, needs_person: last.needs_person, ..unknown }
     }
 
     /// Describes a member that a person has just confirmed to be off. No worker has processed the
@@ -170,12 +166,6 @@ impl Condition {
             "fenced (confirmed manually) {ago} ago; no instance restarts before a worker has seen that"
         );
         Self::new(MemberState::ProvenOff, sentence)
-    }
-
-    /// Builds a fallback condition from the text of a verdict. The fallback is needed if the leader runs an
-    /// older version that does not publish conditions.
-    pub fn from_verdict(sentence: &str) -> Self {
-        Self::new(MemberState::Unknown, sentence.trim_end_matches('.').to_owned())
     }
 
     /// Describes a stored member that the cluster no longer lists.

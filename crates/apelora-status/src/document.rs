@@ -1,7 +1,7 @@
 //! The status document that the leader publishes for people and programs.
 //!
-//! The document is informational and affects no decision. Fields may be added, so readers ignore unknown
-//! fields. Ages are relative to the time at which the document was written.
+//! The document is informational and affects no decision. Only the version that wrote it reads it. Ages are relative
+//! to the time at which it was written.
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::Provider;
@@ -15,31 +15,25 @@ use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::{Capacity, Health, StayReason};
 use serde::{Deserialize, Serialize};
 
+use crate::Product;
 use crate::condition::Condition;
 use crate::forecast::Forecast;
 use crate::layout::Layout;
 use crate::network_lease::NetworkLeaseStatus;
 use crate::text::Describe as _;
 use crate::text::ReasonText as _;
-use crate::{OpenEnum, Product};
-
-/// The name of the setting `dry_run` in the status document.
-pub const DRY_RUN_SETTING: &str = "APELORA_DRY_RUN";
-/// The source that the status document names for the setting while the switch overrides it.
-pub const SWITCH_SOURCE: &str = "switch";
 
 /// The status document, which the leader publishes in the database.
-///
-/// `W` is the type of the stored world. Code that only forwards the world uses untyped JSON here, so that it
-/// also accepts documents from newer workers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct StatusDocument<W = World> {
+pub struct StatusDocument {
+    /// The [version](crate::VERSION) of the worker.
+    pub version: String,
     /// The worker's host name (`APELORA_HOST`).
     pub worker: String,
     /// Whether the worker is in a dry run, so that it decides but never sends a power-off.
     pub dry_run: bool,
     /// The latest pass; `None` until this leader has finished its first pass.
-    pub pass: Option<PassStatus<W>>,
+    pub pass: Option<PassStatus>,
     /// The power-off in progress.
     pub in_progress: Option<InProgress>,
     /// The status of the BMC map file.
@@ -54,20 +48,19 @@ pub struct StatusDocument<W = World> {
     /// Why the worker cannot use the roster of the network lease, as a sentence with the remedy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roster_problem: Option<String>,
-    /// The latest reading of what the members can take; `None` before the first, or if the leader is too old.
+    /// The latest reading of what the members can take; `None` before the first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<Capacity>,
     /// The program that runs the cluster, as far as this leader has seen.
     #[serde(default, skip_serializing_if = "Product::is_incus")]
     pub product: Product,
     /// What the cluster's own settings put in the way of a restart.
-    #[serde(default)]
     pub layout: Layout,
 }
 
 /// The latest pass.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct PassStatus<W = World> {
+pub struct PassStatus {
     /// How long ago the pass was evaluated.
     pub age_ms: u64,
     /// The member that returned the member list; `None` if the list could not be read.
@@ -80,10 +73,9 @@ pub struct PassStatus<W = World> {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub refuses_certificate: bool,
     /// How long ago this leader last read the member list, or was elected.
-    #[serde(default)]
     pub list_age_ms: u64,
     /// The complete input of the decision. `apelora fence replay` can replay the decision from it.
-    pub world: W,
+    pub world: World,
 }
 
 /// The power-off in progress.
@@ -96,7 +88,8 @@ pub struct InProgress {
 }
 
 /// Whether the BMC map can be used.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::Display)]
+#[strum(serialize_all = "snake_case")]
 #[serde(rename_all = "snake_case")]
 pub enum MapCondition {
     /// No map is configured, so nothing is ever switched off.
@@ -128,7 +121,7 @@ pub struct MappedStatus {
     /// The member.
     pub member: MemberName,
     /// The protocol: `redfish`, `ipmi`, `maas` or `lima`.
-    pub provider: OpenEnum<Provider>,
+    pub provider: Provider,
     /// The BMC's address.
     pub target: String,
     /// The server's hardware UUID; `None` for a lab VM.
@@ -142,12 +135,10 @@ pub struct MappedStatus {
 pub struct MemberStatus {
     /// The member.
     pub member: MemberName,
-    /// A human-readable summary of the member's state; `None` if the leader's version is too old to report
-    /// it.
-    #[serde(default)]
-    pub condition: Option<Condition>,
+    /// A human-readable summary of the member's state.
+    pub condition: Condition,
     /// What the leader decided to do about the member: `intent`, `bar`, `watch` or `refuse`.
-    pub action: OpenEnum<Action>,
+    pub action: Action,
     /// The leader's decision about the member, as one sentence.
     pub sentence: String,
     /// The results of all guards, in order.
@@ -155,13 +146,11 @@ pub struct MemberStatus {
     /// The latest reading of the member's BMC.
     pub check: Option<CheckStatus>,
     /// The member's power state, if the latest reading returned one.
-    #[serde(default)]
     pub power: Option<PowerStatus>,
     /// The health that the member's BMC last reported, if it reports any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub health: Option<OpenEnum<Health>>,
+    pub health: Option<Health>,
     /// Whether the member answers requests sent directly to its address.
-    #[serde(default)]
     pub answers: bool,
     /// Whether its daemon has answered such requests, and no longer does.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -180,7 +169,7 @@ pub struct MemberStatus {
     pub was_sent_power_off: Option<bool>,
     /// The instances that the member ran, and what happens to them.
     pub instances: Vec<InstanceStatus>,
-    /// What would happen if the member failed now; `None` if it does not run, or the leader's version is too old.
+    /// What would happen if the member failed now; `None` if it does not run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forecast: Option<Forecast>,
     /// Its network lease; `None` while that is off.
@@ -213,12 +202,12 @@ pub struct AwayInstances {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuardStatus {
     /// The name of the guard.
-    pub guard: OpenEnum<Guard>,
+    pub guard: Guard,
     /// The reason code if the guard refuses.
-    pub reason: Option<OpenEnum<ReasonCode>>,
+    pub reason: Option<ReasonCode>,
     /// The guard's result as one sentence that includes the measured values.
     pub sentence: String,
-    /// The measured values alone; `None` if the guard has none, or the leader's version is too old.
+    /// The measured values alone; `None` if the guard has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub values: Option<String>,
     /// What to do if the guard refuses.
@@ -231,7 +220,7 @@ pub struct CheckStatus {
     /// How long ago the reading was made.
     pub age_ms: u64,
     /// The reason code of a problem that would prevent a power-off, if any.
-    pub reason: Option<OpenEnum<ReasonCode>>,
+    pub reason: Option<ReasonCode>,
     /// A description of the BMC's answer or of the failure.
     pub detail: String,
 }
@@ -242,7 +231,7 @@ pub struct PowerStatus {
     /// How long ago the power state was read, in milliseconds.
     pub age_ms: u64,
     /// `On`, `Off`, `PoweringOn`, `PoweringOff`, `Paused` or `Unknown`.
-    pub state: OpenEnum<PowerState>,
+    pub state: PowerState,
 }
 
 /// The restart plan for one instance, or the progress of its restart.
@@ -253,29 +242,27 @@ pub struct InstanceStatus {
     /// The instance's name.
     pub name: String,
     /// `restart`, `move` or `stay`.
-    pub plan: OpenEnum<PlanKind>,
+    pub plan: PlanKind,
     /// The member that the instance moves to; `None` if it is not moved.
     pub target: Option<MemberName>,
     /// The progress of the instance's restart; `None` before the restart begins.
-    #[serde(default)]
-    pub step: Option<OpenEnum<RestartStep>>,
+    pub step: Option<RestartStep>,
     /// A sentence that describes the restart's progress, or explains why the instance stays on its member.
     pub sentence: String,
     /// Whether the instance is down, or would stay down after a failure, until a person acts.
-    #[serde(default)]
     pub needs_person: bool,
-    /// The member that the instance is on now; `None` if it was deleted, or the leader's version is too old.
+    /// The member that the instance is on now; `None` if it was deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub location: Option<MemberName>,
-    /// What the instance is doing; `None` if the leader's version is too old.
+    /// What the instance is doing, if that is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub activity: Option<OpenEnum<Activity>>,
+    pub activity: Option<Activity>,
     /// Why the plan leaves the instance on its member. Once the restart has begun, only `sentence` says that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stays_because: Option<OpenEnum<StayReason>>,
+    pub stays_because: Option<StayReason>,
     /// Why the proof `cut-off` would not restart the instance; `None` also while the network lease is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub valve_gap: Option<OpenEnum<ValveGap>>,
+    pub valve_gap: Option<ValveGap>,
     /// Whether the instance runs or ran, and its settings leave it stopped after a failure or a reboot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_left_stopped: bool,
@@ -288,7 +275,7 @@ pub struct InstanceStatus {
 }
 
 /// A [`RestartPlan`](apelora_fencing::restart_plan::RestartPlan) without its target or reason.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::Display)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum PlanKind {
@@ -301,7 +288,7 @@ pub enum PlanKind {
 }
 
 /// What an instance is doing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::Display)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum Activity {
@@ -332,11 +319,11 @@ pub struct SettingStatus {
     /// The setting's value as text. It never contains a secret.
     pub value: String,
     /// Where the value comes from.
-    pub source: OpenEnum<ValueSource>,
+    pub source: ValueSource,
 }
 
 /// Where the value of a setting comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::Display)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum ValueSource {
@@ -353,8 +340,8 @@ pub enum ValueSource {
 impl From<&Finding> for GuardStatus {
     fn from(finding: &Finding) -> Self {
         Self {
-            guard: OpenEnum::Known(finding.guard),
-            reason: finding.refusal.map(OpenEnum::Known),
+            guard: finding.guard,
+            reason: finding.refusal,
             sentence: finding.describe(),
             values: Some(finding.measured.describe()).filter(|values| !values.is_empty()),
             remedy: finding.refusal.map(|reason| reason.remedy().to_owned()),

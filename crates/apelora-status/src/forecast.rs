@@ -7,23 +7,20 @@ use apelora_fencing::{ProofKind, ReasonCode};
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
 
-use crate::OpenEnum;
-
 /// What would happen if a member failed now. With a proof and without doubts, it would be recovered.
 ///
 /// It assumes that a worker with the leader's settings leads after the failure, on another host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forecast {
     /// The proofs by which it could be fenced without a person.
-    #[serde(default)]
-    pub proofs: Vec<OpenEnum<ProofKind>>,
+    pub proofs: Vec<ProofKind>,
     /// Why the guards would refuse the power-off, and why the latest check of the BMC failed.
-    pub refusals: Vec<OpenEnum<ReasonCode>>,
+    pub refusals: Vec<ReasonCode>,
     /// What the leader does not know well enough to promise a recovery.
-    pub doubts: Vec<OpenEnum<Doubt>>,
+    pub doubts: Vec<Doubt>,
     /// What the member does not tell about itself. The recovery would go ahead, with one safeguard less.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub gaps: Vec<OpenEnum<Gap>>,
+    pub gaps: Vec<Gap>,
 }
 
 /// A fact that a member does not tell about itself.
@@ -36,7 +33,7 @@ pub enum Gap {
     UuidRefused,
     /// Another member reports the same hardware UUID.
     UuidCloned,
-    /// Its hardware UUID cannot be read, and an earlier version or an earlier answer left it protected without one.
+    /// Its hardware UUID cannot be read, and an earlier answer left it protected without one.
     UuidUnreadable,
     /// Its uptime cannot be read.
     Uptime,

@@ -6,7 +6,6 @@ use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::is_minority;
 use serde::{Deserialize, Serialize};
 
-use crate::OpenEnum;
 use crate::foreign_text::shell_quote;
 
 /// The RBD feature that makes Ceph refuse the delayed writes of an old copy.
@@ -17,7 +16,7 @@ pub const EXCLUSIVE_LOCK: &str = "exclusive-lock";
 #[serde(default)]
 pub struct Layout {
     /// The services that the cluster reaches at one member alone.
-    pub sole_services: Vec<(OpenEnum<Service>, MemberName)>,
+    pub sole_services: Vec<(Service, MemberName)>,
     /// The instances that only unmanaged NICs tie to their members, grouped by the change that frees them.
     pub nic_ties: Vec<NicTie>,
     /// The voters of the cluster's own database; `None` if the member list names none, or the leader is older.

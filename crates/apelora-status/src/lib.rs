@@ -10,7 +10,6 @@ pub mod foreign_text;
 pub mod layout;
 pub mod leader_rows;
 pub mod network_lease;
-mod open_enum;
 pub mod outage;
 pub mod product;
 pub mod replay;
@@ -20,5 +19,7 @@ pub mod time;
 pub mod upkeep;
 pub mod worker_report;
 
-pub use open_enum::OpenEnum;
 pub use product::Product;
+
+/// The version of Apelora. Only the servers and workers of one version use a database at a time.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");

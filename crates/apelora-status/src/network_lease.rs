@@ -7,20 +7,18 @@ use apelora_fencing::network_lease::Unarmed;
 use apelora_lease::Valve;
 use serde::{Deserialize, Serialize};
 
-use crate::OpenEnum;
-
 /// A member's network lease, in the status document.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkLeaseStatus {
     /// What its agent reports; `None` if that does not answer.
-    pub valve: Option<OpenEnum<Valve>>,
+    pub valve: Option<Valve>,
     /// What its agent last reported to this leader, if it no longer answers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_valve: Option<OpenEnum<Valve>>,
+    pub last_valve: Option<Valve>,
     /// Whether it has no valve, and will get none as things are. Only then may its cables be pulled.
     pub is_released: bool,
     /// Why a failure now would not be proven by its lease; `None` if it is armed.
-    pub unarmed: Option<OpenEnum<Unarmed>>,
+    pub unarmed: Option<Unarmed>,
     /// Its state as a clause, such as "it is armed", with the remedy if one is needed.
     pub clause: String,
     /// The running members that do not answer its agent.

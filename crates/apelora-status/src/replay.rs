@@ -23,7 +23,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use thiserror::Error;
 
-use crate::OpenEnum;
 use crate::text::Describe as _;
 
 /// The maximum size of a JSON document in the input, in bytes.
@@ -87,7 +86,7 @@ pub struct Case {
 #[serde(deny_unknown_fields)]
 pub struct Expected {
     /// `intent` or `refuse`.
-    pub action: OpenEnum<Action>,
+    pub action: Action,
     /// All expected reasons for refusing the power-off.
     pub reasons: Vec<ReasonCode>,
 }

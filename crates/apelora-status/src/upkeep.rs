@@ -46,9 +46,6 @@ pub enum Purpose {
     Database,
     /// A BMC presents it, and it is not pinned.
     Bmc,
-    /// A newer program knows what.
-    #[serde(other)]
-    Other,
 }
 
 /// Why the replicated database has no primary component, as the host agent reports it to the Apelora server.

@@ -26,7 +26,7 @@ pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>) -> Vec<Find
 }
 
 fn difference(facts: &Facts<'_>, leader: &WorkerReport, other: &WorkerReport) -> Option<Finding> {
-    let (ours, theirs) = (leader.bmc_entries.as_ref()?, other.bmc_entries.as_ref()?);
+    let (ours, theirs) = (&leader.bmc_entries, &other.bmc_entries);
     let (leader_name, other_name) = (&leader.host.name, &other.host.name);
     let describe = |member: &MemberName| match (ours.get(member), theirs.get(member)) {
         (Some(_), None) => Some(format!("{other_name} has no entry")),

@@ -36,7 +36,7 @@ pub(crate) fn compose(
     let isolated = status.findings.iter().find(|finding| finding.code == Code::ValveClosed);
     let isolated = isolated.map(|finding| describe_isolated(&Names::from_iter(&finding.members)));
     let protection =
-        if status.level() == Level::Unknown { CANNOT_TELL.to_owned() } else { count_protected(status) };
+        if status.level == Level::Unknown { CANNOT_TELL.to_owned() } else { count_protected(status) };
     let sentences = match down {
         _ if !failed.is_empty() => {
             let has_restarted = !outcome.restarted.is_empty();
@@ -53,7 +53,7 @@ pub(crate) fn compose(
     Brief {
         title: sentences.into_iter().flatten().chain([call]).collect::<Vec<_>>().join(" "),
         details: None,
-        outlook: outlook.filter(|_| failed.is_empty() && status.level() != Level::Unknown),
+        outlook: outlook.filter(|_| failed.is_empty() && status.level != Level::Unknown),
         restarting: outcome.restarting.0,
         restarted: outcome.restarted.0,
         left_stopped: outcome.left_stopped.0,

@@ -80,7 +80,7 @@ impl NextFailure {
             title: title.to_owned(),
             details: vec![status.title().to_owned()],
         };
-        if status.level() == Level::Unknown {
+        if status.level == Level::Unknown {
             return without_details(None, "It is not known whether one more failure would be handled.");
         }
         let running = facts.members().filter(|server| server.runs());

@@ -1,7 +1,6 @@
 //! Determines a member's condition from the status document and any later database changes.
 
 use apelora_fencing::ids::MemberName;
-use apelora_fencing::proof::PowerState;
 use apelora_fencing::stored_rows::MemberRow;
 use apelora_status::condition::{Condition, MemberState};
 use apelora_status::time::format_duration;
@@ -11,7 +10,7 @@ use crate::Snapshot;
 /// Returns the member's condition.
 pub fn for_member(snapshot: &Snapshot, name: &MemberName) -> Condition {
     let verdict = snapshot.verdict(name);
-    let last = verdict.and_then(|verdict| verdict.condition.as_ref());
+    let last = verdict.map(|verdict| &verdict.condition);
     let proof = snapshot.member_row(name).and_then(MemberRow::valid_proof);
     if let Some(proof) = proof.filter(|proof| proof.kind.rules().is_persons_word)
         && !last.is_some_and(|last| is_off(last.state) || last.state == MemberState::NotAMember)
@@ -23,11 +22,7 @@ pub fn for_member(snapshot: &Snapshot, name: &MemberName) -> Condition {
     if !snapshot.is_current() {
         return Condition::outdated(last, snapshot.pass_age());
     }
-    match (verdict, last) {
-        (_, Some(last)) => last.clone(),
-        (Some(verdict), None) => Condition::from_verdict(&verdict.sentence),
-        (None, None) => Condition::removed(),
-    }
+    last.cloned().unwrap_or_else(Condition::removed)
 }
 
 /// Whether the member is proven off.
@@ -47,7 +42,7 @@ pub fn evidence_of_running(snapshot: &Snapshot, name: &MemberName) -> Option<Str
         return Some("it answers at its own address".to_owned());
     }
     let reading = verdict.power.as_ref()?;
-    let power = reading.state.known().unwrap_or(PowerState::Unknown);
+    let power = reading.state;
     let age = snapshot.current_age(reading.age_ms)?;
     power.is_running().then(|| format!("its BMC read {} {} ago", power.as_str(), format_duration(age)))
 }

@@ -106,8 +106,6 @@ pub struct Server<'a> {
     pub is_overdue: bool,
     /// The name or the UUID of its node; `None` if it is bound to no node.
     pub node: Option<&'a str>,
-    /// The UUID of the node that it was bound to by name, if an upgrade could not keep that binding.
-    pub former_node: Option<&'a str>,
     /// Whether its node is out of service.
     pub is_in_maintenance: bool,
 }

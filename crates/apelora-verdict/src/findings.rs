@@ -1,6 +1,6 @@
 //! Builds findings from their rows in the table.
 
-use apelora_api::{Advice, Finding, FindingCode, FindingKind, Level, OpenEnum};
+use apelora_api::{Advice, Finding, FindingCode, FindingKind, Level};
 use apelora_fencing::MemberName;
 use apelora_status::Product;
 
@@ -26,7 +26,7 @@ pub(crate) fn remedy_on(code: FindingCode, product: Product) -> String {
 
 impl Draft {
     pub(crate) fn new(kind: FindingKind, sentence: String) -> Self {
-        let (code, level) = (kind.code.to_owned(), OpenEnum::Known(kind.levels[0]));
+        let (code, level) = (kind.code.to_owned(), kind.levels[0]);
         Self(
             Finding {
                 code,
@@ -43,7 +43,7 @@ impl Draft {
 
     pub(crate) fn at(self, level: Level) -> Self {
         debug_assert!(self.1.levels.contains(&level), "the row of {} lacks {level:?}", self.1.code);
-        Self(Finding { level: OpenEnum::Known(level), ..self.0 }, self.1)
+        Self(Finding { level: level, ..self.0 }, self.1)
     }
 
     pub(crate) fn followed_by(mut self, sentences: Option<String>) -> Self {

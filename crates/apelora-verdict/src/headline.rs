@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use apelora_api::{
-    Activity, Finding, FindingCode as Code, Level, NetworkLease, OpenEnum, ServerStatus, Status, Unarmed,
+    Activity, Finding, FindingCode as Code, Level, NetworkLease, ServerStatus, Status, Unarmed,
 };
 use apelora_fencing::ProofKind;
 use apelora_fencing::recovery::RestartStep;
@@ -51,7 +51,7 @@ pub(crate) fn compose(
     match (off.is_empty(), status.protected) {
         _ if !is_settled && !sentences.is_empty() => {}
         (false, 0) => sentences.push("No other server is protected.".to_owned()),
-        (true, _) if status.level() == Level::Unknown => sentences.push(CANNOT_TELL.to_owned()),
+        (true, _) if status.level == Level::Unknown => sentences.push(CANNOT_TELL.to_owned()),
         _ => {
             sentences.push(count_protected(status));
             sentences.extend(outlook);
@@ -113,7 +113,7 @@ pub(crate) fn call_to_action(status: &Status) -> &'static str {
     let is_urgent =
         |finding: &Finding| finding.is_urgent() || (finding.needs_person && finding.level == Level::Unknown);
     let has_outage = status.findings.iter().any(|finding| finding.code == Code::RecentOutage);
-    match status.level() {
+    match status.level {
         _ if status.findings.iter().any(is_urgent) => "Action required.",
         Level::Down | Level::Unknown if status.needs_person => "No urgent action required yet.",
         Level::Down | Level::Unknown => "No action required yet.",
@@ -162,7 +162,7 @@ pub(crate) fn failed_servers<'a, 'b>(facts: &'a Facts<'b>, status: &Status) -> V
 
 /// Whether the network lease is on, and a restart of the server's instances still needs its BMC.
 fn needs_bmc(server: &ServerStatus) -> bool {
-    let proofs = || server.protected_by.iter().filter_map(OpenEnum::known).map(ProofKind::rules);
+    let proofs = || server.protected_by.iter().copied().map(ProofKind::rules);
     let mut without_bmc = proofs().filter(|proof| !proof.includes_off_reading);
     let has_restarts =
         |lease: &NetworkLease| lease.unarmed.as_ref().is_none_or(|why| *why != Unarmed::NothingToRestart);

@@ -1,6 +1,6 @@
 //! The verdict of a site that has never had a cluster. It is about holds, and about no server.
 
-use apelora_api::{Brief, Finding, FindingCode as Code, HoldSummary, Level, OpenEnum, Status};
+use apelora_api::{Brief, Finding, FindingCode as Code, HoldSummary, Level, Status};
 use apelora_maintenance::entry_types::POWER_LOCK;
 use apelora_text::pluralize;
 
@@ -19,9 +19,9 @@ pub fn verdict_on_holds(facts: &Facts<'_>, holds: HoldSummary) -> Status {
     findings.extend(overdue(&holds));
     findings.extend(upkeep::findings(facts));
     findings.extend(notes::about_messages(facts, "a hold is placed or released"));
-    findings.sort_by_key(|finding: &Finding| std::cmp::Reverse(finding.level.known()));
+    findings.sort_by_key(|finding: &Finding| std::cmp::Reverse(finding.level));
     Status {
-        level: findings.first().map_or(OpenEnum::Known(Level::Protected), |worst| worst.level.clone()),
+        level: findings.first().map_or(Level::Protected, |worst| worst.level),
         needs_person: findings.iter().any(|finding| finding.needs_person),
         brief: Brief::default(),
         summary: None,

@@ -1,9 +1,11 @@
 //! Findings about Apelora's own hosts: which have not joined, and which lack the shared configuration.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use apelora_api::{Finding, FindingCode as Code, Level};
 use apelora_sharing::{HostReport, REPORT_LIFETIME, Role, Shared};
+use apelora_status::VERSION;
 use apelora_status::foreign_text::{quotable, shell_quote};
 use apelora_status::worker_report::WorkerReport;
 
@@ -126,8 +128,40 @@ pub(crate) fn about_configuration(facts: &Facts<'_>) -> Vec<Finding> {
         let sentence = format!("Shared files were edited on {edited}, and the other hosts do not have that.");
         findings.push(call(Code::HostEdited, &sentence).with_command("apelora config show"));
     }
+    findings.extend(versions(shared));
     findings.extend(silent(facts, shared, has_all_reports));
     findings.into_iter().map(Finding::from).collect()
+}
+
+/// Names the hosts that have another version than this server, and an upgrade that has failed.
+fn versions(shared: &Shared) -> Vec<Draft> {
+    let living =
+        || shared.head.hosts.iter().filter_map(|(name, host)| Some((name, host, shared.living(name)?)));
+    let mut findings = Vec::new();
+    for (name, _, report) in living() {
+        let Some(problem) = &report.upgrade_problem else { continue };
+        let (version, problem) = (quotable(&report.program), quotable(problem.trim_end_matches('.')));
+        let cause =
+            format!("The upgrade to {version} has failed on {name}, so {VERSION} stays in use: {problem}.");
+        findings.push(call(Code::UpgradeFailed, &cause).with_command("apelora host list"));
+    }
+    let others: BTreeSet<_> =
+        living().map(|(_, _, report)| &report.program).filter(|it| *it != VERSION).collect();
+    for version in others {
+        let hosts = || living().filter(|(_, _, report)| report.program == *version);
+        let all: Names = hosts().map(|(name, ..)| name).collect();
+        let idle: Names =
+            hosts().filter(|(_, host, _)| host.role == Role::Worker).map(|(name, ..)| name).collect();
+        let (has, remedy) = (all.pick("has", "have"), Code::OtherVersion.kind().remedy);
+        let mut sentence = format!("{all} {has} Apelora {}, and {VERSION} is in use.", quotable(version));
+        if !idle.is_empty() {
+            sentence += &format!(" No server and no worker runs on {idle}.");
+        }
+        findings.push(
+            finding(Code::OtherVersion, format!("{sentence} {remedy}")).with_command("apelora host list"),
+        );
+    }
+    findings
 }
 
 /// Describes the hosts without a recent report.

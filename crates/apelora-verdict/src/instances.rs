@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use apelora_api::{Activity, OpenEnum};
+use apelora_api::Activity;
 use apelora_fencing::MemberName;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::StayReason;
@@ -47,7 +47,7 @@ pub(crate) fn place<'a>(servers: &[Server<'a>]) -> Vec<Placed<'a>> {
 }
 
 pub(crate) fn step(status: &InstanceStatus) -> Option<RestartStep> {
-    status.step.as_ref().and_then(OpenEnum::known)
+    status.step
 }
 
 /// Whether the instance's restart has begun and has not ended.
@@ -70,7 +70,7 @@ impl Placed<'_> {
     }
 
     pub(crate) fn is_down(&self) -> bool {
-        self.status.activity.as_ref().and_then(OpenEnum::known).is_some_and(Activity::is_down)
+        self.status.activity.is_some_and(Activity::is_down)
     }
 
     /// Whether it runs, and a recovery would move it without starting it.
@@ -80,7 +80,7 @@ impl Placed<'_> {
 
     /// Why the plan leaves the instance on its member, unless it is stopped on purpose.
     pub(crate) fn stay_reason(&self) -> Option<StayReason> {
-        let reason = self.status.stays_because.as_ref()?.known();
+        let reason = self.status.stays_because;
         reason.filter(|_| !has_activity(self.status, Activity::Stopped))
     }
 

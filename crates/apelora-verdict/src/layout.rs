@@ -47,9 +47,7 @@ pub(crate) fn causes(
 ) -> Vec<Cause> {
     let has_failed = |name| facts.members().any(|it| it.name == name && !it.is_up());
     let lost = layout.sole_services.iter().filter(|(_, holder)| holder == member || has_failed(holder));
-    let services = lost.map(|(service, holder)| {
-        service.known().map_or(Cause::OtherVersion, |service| Cause::SoleService(service, holder.clone()))
-    });
+    let services = lost.map(|(service, holder)| Cause::SoleService(*service, holder.clone()));
     let tied = placed.iter().filter(|it| it.member == member && tie_of(layout, it).is_some());
     let tied: Names = tied.map(Placed::label).collect();
     let immovable = all_immovable(layout, member, placed).map(Cause::AllImmovable);

@@ -33,9 +33,8 @@ mod upkeep;
 mod valves;
 mod ways;
 mod work_safety;
-mod world_view;
 
-use apelora_api::{Activity, Brief, Instances, Level, OpenEnum, PlacedInstance, ServerStatus, Status};
+use apelora_api::{Activity, Brief, Instances, Level, PlacedInstance, ServerStatus, Status};
 
 pub use capacity::capacity;
 pub use facts::{CurrentPass, Facts, LeaderView, Server};
@@ -43,7 +42,6 @@ pub use holds::verdict_on_holds;
 pub use snapshot::{Snapshot, StoredCluster, secs};
 pub use upkeep::backup_age;
 pub use work_safety::{PlannedWork, Quorums, already_out_of_service};
-pub use world_view::WorldView;
 
 use crate::instances::Placed;
 use crate::protection::{Cause, Protection};
@@ -81,7 +79,7 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
     findings.extend(hosts::about_configuration(facts));
     findings.extend(upkeep::findings(facts));
     findings.extend(notes::about_messages(facts, "the status changes"));
-    findings.sort_by_key(|finding| (std::cmp::Reverse(finding.level.known()), !finding.needs_person));
+    findings.sort_by_key(|finding| (std::cmp::Reverse(finding.level), !finding.needs_person));
     let servers: Vec<_> = facts
         .members()
         .map(|server| {
@@ -89,9 +87,9 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
             server_status(facts, server, causes, &placed)
         })
         .collect();
-    let level = findings.iter().filter_map(|finding| finding.level.known()).max().unwrap_or(Level::Protected);
+    let level = findings.iter().map(|finding| finding.level).max().unwrap_or(Level::Protected);
     let mut status = Status {
-        level: OpenEnum::Known(level),
+        level,
         needs_person: findings.iter().any(|finding| finding.needs_person),
         headline: String::new(),
         brief: Brief::default(),
@@ -143,7 +141,7 @@ pub fn instances(facts: &Facts<'_>) -> Instances {
             project: instance.status.project.clone(),
             name: instance.status.name.clone(),
             member: instance.member.to_string(),
-            activity: activity.unwrap_or(OpenEnum::Known(Activity::Unknown)),
+            activity: activity.unwrap_or(Activity::Unknown),
             protected: is_recovered
                 && instance.status.step.is_none()
                 && instance.status.target.is_some()
@@ -187,10 +185,10 @@ fn server_status(
     ServerStatus {
         name: server.name.to_string(),
         state: server.condition.state,
-        shown_state: Some(OpenEnum::Known(server.shown_state())),
+        shown_state: server.shown_state(),
         sentence: Description::of(facts, server).sentence(&Names::from_iter([server.name])),
         protected: causes.is_some_and(<[Cause]>::is_empty),
-        protected_by: proofs.copied().map(OpenEnum::Known).collect(),
+        protected_by: proofs.copied().collect(),
         network_lease: server.network_lease.clone(),
         past_valve: own().filter(|instance| ways::is_past_valve(instance)).map(Placed::label).collect(),
         cut_off: server.is_cut_off(),

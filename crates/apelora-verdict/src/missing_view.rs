@@ -1,6 +1,6 @@
 //! Says why the verdict has no current member list, and what is still known about the valves.
 
-use apelora_api::{Finding, FindingCode as Code, LeaderState, Level, OpenEnum, Unarmed, Valve};
+use apelora_api::{Finding, FindingCode as Code, LeaderState, Level, Unarmed, Valve};
 use apelora_fencing::ReasonCode;
 use apelora_fencing::wait::Wait;
 use apelora_lease::LEASE;
@@ -56,7 +56,7 @@ fn unreadable_cluster(facts: &Facts<'_>, leading: &CurrentPass<'_>) -> (String, 
     let (problem, time) = leading.problem.unwrap_or_default();
     let (silent, answering) = (members(facts, is_silent), members(facts, |lease| lease.valve.is_some()));
     let closing = members(facts, |lease| {
-        (is_silent(lease) && may_have_valve(lease)) || lease.valve == Some(OpenEnum::Known(Valve::Closed))
+        (is_silent(lease) && may_have_valve(lease)) || lease.valve == Some(Valve::Closed)
     });
     let mut headline = "The cluster is unreachable, so no server is protected.".to_owned();
     let mut sentences = Vec::from_iter(describe_agents(&silent, &answering));
@@ -131,12 +131,12 @@ fn members(facts: &Facts<'_>, condition: impl Fn(&NetworkLeaseStatus) -> bool) -
 
 /// Whether the agent was asked, and did not answer.
 fn is_silent(lease: &NetworkLeaseStatus) -> bool {
-    let why = lease.unarmed.as_ref().and_then(OpenEnum::known);
+    let why = lease.unarmed;
     lease.valve.is_none() && !matches!(why, Some(Unarmed::NotAsked | Unarmed::NotInRoster))
 }
 
 /// Whether no report rules a valve out.
 pub(crate) fn may_have_valve(lease: &NetworkLeaseStatus) -> bool {
-    let valve = lease.valve.as_ref().or(lease.last_valve.as_ref()).and_then(OpenEnum::known);
+    let valve = lease.valve.or(lease.last_valve);
     !lease.is_released && !matches!(valve, Some(Valve::Released | Valve::OpenedByHand | Valve::NotEnrolled))
 }

@@ -34,7 +34,6 @@ pub(crate) fn about_cluster(
         .into_iter()
         .chain(notes)
         .chain(facts.members().filter_map(|server| instances_away(server, leading.product)))
-        .chain(facts.members().filter_map(former_node))
         .chain(unbound(facts))
         .chain(gaps(facts, leading.product))
         .chain(unknown_database(leading))
@@ -94,7 +93,7 @@ fn instances_away(server: &Server<'_>, product: Product) -> Option<Draft> {
 }
 
 fn health(server: &Server<'_>) -> Option<Draft> {
-    let word = server.status?.health.as_ref()?.known().filter(|health| *health != Health::Ok)?.redfish_name();
+    let word = server.status?.health.filter(|health| *health != Health::Ok)?.redfish_name();
     let node = server.node.filter(|_| !server.is_in_maintenance);
     let offer =
         if node.is_some() { " Check the BMC's log. If hardware has failed, place a hold." } else { "" };
@@ -193,17 +192,6 @@ fn storage_leases(leading: &CurrentPass<'_>) -> Option<Draft> {
         let note = finding(Code::StorageLeases, leading.lease_problems.join(" "));
         note.with_command("apelora lease check")
     })
-}
-
-fn former_node(server: &Server<'_>) -> Option<Draft> {
-    let (name, node) = (server.name, server.former_node?);
-    let sentence = format!(
-        "{name} was bound to node {node} by name, and the upgrade could not keep that. Holds and power locks on that node \
-         still count, but it gets no fault entry. If it is this server, add \"node\": \"{node}\" to the entry of {name} in \
-         the BMC map."
-    );
-    let note = finding(Code::FormerNode, sentence).about_member(name);
-    Some(note.with_command(format!("apelora member show {}", shell_quote(name))))
 }
 
 fn unbound(facts: &Facts<'_>) -> Option<Draft> {

@@ -4,7 +4,7 @@ mod remedies;
 
 use std::collections::BTreeMap;
 
-use apelora_api::{OpenEnum, Unarmed, ValveGap};
+use apelora_api::{Unarmed, ValveGap};
 use apelora_fencing::proof_kind::NetworkLeaseRule;
 use apelora_fencing::restart_plan::StayReason;
 use apelora_fencing::{MemberName, ProofKind, ReasonCode, Way};
@@ -27,8 +27,6 @@ use crate::{layout, ways};
 pub(crate) enum Cause {
     /// The member does not run, or is in planned work. Another finding says more.
     Away(&'static str),
-    /// The leader is too old to publish a forecast, or is newer and names a cause that this version lacks.
-    OtherVersion,
     /// The leader has not reported about itself, or has given up the leader lease.
     LeaderChanges,
     /// A guard would refuse the power-off, or the BMC has failed its check.
@@ -119,15 +117,13 @@ pub(crate) fn causes<'a>(facts: &Facts<'a>, leading: &CurrentPass<'_>, placed: &
     // A member that the roster does not name has no agent that answers.
     let is_seated = |server: &&Server<'_>| {
         let lease = server.network_lease.as_ref();
-        lease
-            .is_some_and(|it| it.valve.is_some() || it.unarmed != Some(OpenEnum::Known(Unarmed::NotInRoster)))
+        lease.is_some_and(|it| it.valve.is_some() || it.unarmed != Some(Unarmed::NotInRoster))
     };
     let witnesses = peers_for_proof(facts.members().filter(is_seated).count());
     let of_server = |server: &Server<'_>| match server.condition.state {
         _ if server.is_in_planned_work() => Cause::Away("it is in planned maintenance").into(),
         _ if server.is_cut_off() => Cause::Away("it is fenced (network lease)").into(),
         _ if server.is_off() => Cause::Away("it is fenced").into(),
-        MemberState::Unknown if server.runs() => Cause::OtherVersion.into(),
         MemberState::Unknown => Cause::Away("its state is unknown").into(),
         MemberState::Booting => Cause::Away("it may be booting").into(),
         _ if !server.runs() && server.is_evacuated() => Cause::Away("it is unreachable").into(),
@@ -154,12 +150,9 @@ fn of_running_server(
     witnesses: usize,
 ) -> Protection {
     let Some(forecast) = server.status.and_then(|status| status.forecast.as_ref()) else {
-        let is_older = leader.is_none();
-        return if is_older { Cause::OtherVersion } else { Cause::Doubt(Doubt::NotListedYet) }.into();
+        return Cause::Doubt(Doubt::NotListedYet).into();
     };
-    let refusals =
-        forecast.refusals.iter().map(|reason| reason.known().map_or(Cause::OtherVersion, Cause::Refused));
-    let mut causes: Vec<_> = refusals.collect();
+    let mut causes: Vec<_> = forecast.refusals.iter().copied().map(Cause::Refused).collect();
     let successor = |way| match leader {
         Some(leader) => succession::obstacle(server.name, leader, workers, (way, witnesses)),
         None => Some(Cause::LeaderChanges),
@@ -175,8 +168,7 @@ fn of_running_server(
         }
     }
     causes.extend(stays.into_iter().map(|(reason, names)| Cause::Stays(reason, names)));
-    causes
-        .extend(forecast.doubts.iter().map(|doubt| doubt.known().map_or(Cause::OtherVersion, Cause::Doubt)));
+    causes.extend(forecast.doubts.iter().copied().map(Cause::Doubt));
     if causes.iter().any(|cause| matches!(cause, Cause::Doubt(Doubt::NotListedYet | Doubt::InventoryStale))) {
         // The plan rests on an old reading of the targets.
         causes.retain(|cause| !matches!(cause, Cause::Stays(StayReason::NoRoom | StayReason::NoTarget, _)));
@@ -191,7 +183,7 @@ fn of_running_server(
         // The other workers get the same lists.
         causes.retain(|cause| !matches!(cause, Cause::SuccessorLacksCluster(_)));
     }
-    let proofs = forecast.proofs.iter().filter_map(OpenEnum::known).collect();
+    let proofs = forecast.proofs.clone();
     let by_bmc = Protection { causes, proofs, spare: Vec::new() };
     let Some(lease) = &server.network_lease else { return by_bmc };
     let own = placed.iter().filter(|instance| instance.member == server.name);

@@ -1,6 +1,6 @@
 //! Builds the cluster summary. What cannot be read now is unknown, whatever the last report said.
 
-use apelora_api::{ClusterSummary, LeaderState, OpenEnum, QuorumSummary};
+use apelora_api::{ClusterSummary, LeaderState, QuorumSummary};
 use apelora_status::layout::Quorum;
 
 use crate::facts::{Facts, LeaderView};
@@ -14,7 +14,7 @@ pub(crate) fn summarize(facts: &Facts<'_>, placed: &[Placed<'_>]) -> ClusterSumm
     let voters = pass.and_then(|pass| pass.layout.incus_quorum.as_ref());
     ClusterSummary {
         ha_enabled: leader.map(|leader| !leader.dry_run).or_else(|| is_enabled_on_all_workers(facts)),
-        leader_state: OpenEnum::Known(facts.leader_state),
+        leader_state: facts.leader_state,
         leader: leader.map(|leader| leader.host.name.clone()),
         incus_quorum: voters.map(|voters| incus_quorum(facts, voters)).unwrap_or_default(),
         database_quorum: database_quorum(facts, placed),

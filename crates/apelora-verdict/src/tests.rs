@@ -12,11 +12,18 @@ mod work_safety;
 
 use apelora_api::LeaderState;
 use apelora_fencing::ProofKind;
+use apelora_fencing::ReasonCode;
+use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::cluster_view::ListedStatus;
+use apelora_fencing::decide::Action;
+use apelora_fencing::recovery::RestartStep;
+use apelora_fencing::restart_plan::Health;
 use apelora_fencing::stored_rows::DoubleRun;
 use apelora_status::Product;
 use apelora_status::condition::{Condition, MemberState};
+use apelora_status::document::PlanKind;
 use apelora_status::document::{InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus};
+use apelora_status::forecast::Doubt;
 use apelora_status::forecast::Forecast;
 use apelora_status::layout::Layout;
 use apelora_status::worker_report::{Host, WorkerReport};
@@ -30,7 +37,6 @@ struct Member {
     is_locked: bool,
     has_failed: bool,
     has_node: bool,
-    former_node: Option<&'static str>,
     double_run: Option<DoubleRun>,
 }
 
@@ -59,19 +65,14 @@ static NO_LAYOUT: Layout = Layout {
 
 const NAMES: [&str; 4] = ["s1", "s2", "s3", "s4"];
 
-fn condition(state: MemberState, needs_person: bool) -> Option<Condition> {
-    let sentence = state.as_str().replace('_', " ");
-    Some(Condition {
-        state,
-        needs_person,
-        will_be_switched_off: false,
-        may_be_booting: false,
-        reason: None,
-        cause: None,
-        sentence,
-        unlabelled: None,
-        brief: None,
-    })
+/// Returns the variant that has this name in JSON.
+fn named<T: serde::de::DeserializeOwned>(name: &str) -> T {
+    serde_json::from_value(name.into()).unwrap()
+}
+
+fn condition(state: MemberState, needs_person: bool) -> Condition {
+    let condition = Condition::new(state, state.as_str().replace('_', " "));
+    Condition { needs_person, will_be_switched_off: false, ..condition }
 }
 
 fn host(name: &str) -> Host {
@@ -95,7 +96,7 @@ fn member(name: &str) -> Member {
     let status = MemberStatus {
         member: name.into(),
         condition: condition(MemberState::Healthy, false),
-        action: "refuse".into(),
+        action: Action::Refuse,
         sentence: String::new(),
         guards: Vec::new(),
         check: None,
@@ -121,7 +122,6 @@ fn member(name: &str) -> Member {
         is_locked: false,
         has_failed: false,
         has_node: true,
-        former_node: None,
         double_run: None,
     }
 }
@@ -131,13 +131,13 @@ fn instance(name: &str, location: &str) -> InstanceStatus {
     InstanceStatus {
         project: "default".to_owned(),
         name: name.to_owned(),
-        plan: "restart".into(),
+        plan: PlanKind::Restart,
         target: Some("s1".into()),
         step: None,
         sentence: "It would move.".to_owned(),
         needs_person: false,
         location: Some(location.into()),
-        activity: Some("running".into()),
+        activity: Some(Activity::Running),
         stays_because: None,
         valve_gap: None,
         is_left_stopped: false,
@@ -148,9 +148,9 @@ fn instance(name: &str, location: &str) -> InstanceStatus {
 
 fn staying(name: &str, location: &str, reason: &str) -> InstanceStatus {
     InstanceStatus {
-        plan: "stay".into(),
+        plan: PlanKind::Stay,
         target: None,
-        stays_because: Some(reason.into()),
+        stays_because: Some(named(reason)),
         ..instance(name, location)
     }
 }
@@ -206,14 +206,14 @@ impl Cluster {
     fn refuse(&mut self, names: &[&str], reason: &str) {
         for name in names {
             // A member that has failed has no forecast.
-            self.member(name).status.forecast.iter_mut().for_each(|it| it.refusals.push(reason.into()));
+            self.member(name).status.forecast.iter_mut().for_each(|it| it.refusals.push(named(reason)));
         }
     }
 
     /// Lists a member as Offline. The others then lack a majority for a second failure.
     fn fail(&mut self, name: &str, state: MemberState, needs_person: bool) -> &mut Member {
         let forecasts = self.members.iter_mut().filter_map(|it| it.status.forecast.as_mut());
-        forecasts.for_each(|it| it.refusals.push("not_minority".into()));
+        forecasts.for_each(|it| it.refusals.push(ReasonCode::NotMinority));
         let member = self.member(name);
         (member.listed, member.status.forecast) = (Some("Offline"), None);
         member.status.condition = condition(state, needs_person);
@@ -225,7 +225,7 @@ impl Cluster {
     fn judge<T>(&self, watch: Option<LeaderView<'_>>, judge: impl FnOnce(&Facts<'_>) -> T) -> T {
         let entry = |member: &Member| MappedStatus {
             member: member.status.member.clone(),
-            provider: "redfish".into(),
+            provider: Provider::Redfish,
             target: String::new(),
             uuid: None,
             secrets: Vec::new(),
@@ -241,7 +241,7 @@ impl Cluster {
         let servers = self.members.iter().map(|member| Server {
             name: &member.status.member,
             listed: member.listed.map(ListedStatus::from_name),
-            condition: member.status.condition.clone().unwrap(),
+            condition: member.status.condition.clone(),
             status: Some(&member.status),
             network_lease: member.status.network_lease.as_ref().map(Into::into),
             proof: member.proof,
@@ -251,7 +251,6 @@ impl Cluster {
             has_failed: member.has_failed,
             is_overdue: false,
             node: member.has_node.then(|| member.status.member.as_str()),
-            former_node: member.former_node,
             is_in_maintenance: false,
         });
         let leader_state = match watch {
@@ -311,7 +310,7 @@ impl Cluster {
         };
         let headline = if headline.ends_with(call) { headline } else { &format!("{headline} {call}") };
         assert_eq!(
-            (status.level().exit_code(), status.needs_person, &*status.headline),
+            (status.level.exit_code(), status.needs_person, &*status.headline),
             (exit_code, needs_person, headline)
         );
     }
@@ -331,7 +330,7 @@ fn recent_cluster_outage_replaces_the_all_clear() {
         Cluster::new().judge(None, |facts| verdict(&Facts { recent_outage: Some(outage), ..facts.clone() }));
     let expected = "4 of 4 servers are protected. A cluster outage ended recently: check the instances.";
     assert_eq!((&*status.headline, &*status.brief.title), (expected, expected));
-    assert_eq!((status.level(), status.needs_person), (Level::Protected, false));
+    assert_eq!((status.level, status.needs_person), (Level::Protected, false));
     let [note] = &status.findings[..] else { panic!("{:?}", status.findings) };
     assert!(note.code == "recent_outage" && note.sentence.contains("for 70 s. Check the"), "{note:?}");
 }
@@ -427,9 +426,7 @@ fn the_worker_and_its_database_must_outlive_a_member() {
 #[test]
 fn workers_whose_bmc_maps_differ_are_named() {
     let mapped = |on, entries: &[(&str, &str)], passwords: &[&str]| WorkerReport {
-        bmc_entries: Some(
-            entries.iter().map(|&(member, digest)| (member.into(), digest.to_owned())).collect(),
-        ),
+        bmc_entries: entries.iter().map(|&(member, digest)| (member.into(), digest.to_owned())).collect(),
         bmcs: passwords.iter().map(|&member| member.into()).collect(),
         ..worker(on, "db", 1)
     };
@@ -455,7 +452,7 @@ fn workers_whose_bmc_maps_differ_are_named() {
 #[test]
 fn an_instance_without_room_is_a_risk_and_one_on_a_local_disk_is_a_note() {
     let mut cluster = Cluster::new();
-    let stopped = InstanceStatus { activity: Some("stopped".into()), ..staying("old", "s3", "no_target") };
+    let stopped = InstanceStatus { activity: Some(Activity::Stopped), ..staying("old", "s3", "no_target") };
     cluster.member("s3").status.instances =
         vec![staying("cache", "s3", "local_storage"), instance("web", "s3"), stopped];
     cluster.assert(0, false, "4 of 4 servers are protected. 1 of 2 running instances would restart after a failure. No action required.");
@@ -479,14 +476,14 @@ fn an_instance_without_room_is_a_risk_and_one_on_a_local_disk_is_a_note() {
 #[test]
 fn after_a_failure_each_instance_is_named_and_counted_once() {
     let mut cluster = Cluster::new();
-    let moved = |name| InstanceStatus { step: Some("done".into()), ..instance(name, "s4") };
+    let moved = |name| InstanceStatus { step: Some(RestartStep::Done), ..instance(name, "s4") };
     let down = |name| InstanceStatus {
-        step: Some("stays".into()),
-        activity: Some("down".into()),
+        step: Some(RestartStep::Stays),
+        activity: Some(Activity::Down),
         needs_person: true,
         ..staying(name, "s3", "local_storage")
     };
-    let deleted = InstanceStatus { location: None, activity: Some("stopped".into()), ..moved("scratch") };
+    let deleted = InstanceStatus { location: None, activity: Some(Activity::Stopped), ..moved("scratch") };
     cluster.fail("s3", MemberState::ProvenOff, true).status.instances =
         vec![down("cache"), moved("db2"), down("licence"), moved("queue"), deleted];
     cluster.member("s4").status.instances = vec![instance("db2", "s4"), instance("queue", "s4")];
@@ -514,8 +511,8 @@ fn after_a_failure_each_instance_is_named_and_counted_once() {
 fn a_failure_that_apelora_handles_is_down_and_needs_nobody() {
     let mut cluster = Cluster::new();
     let web = InstanceStatus {
-        step: Some("moving".into()),
-        activity: Some("down".into()),
+        step: Some(RestartStep::Moving),
+        activity: Some(Activity::Down),
         ..instance("web", "s3")
     };
     cluster.fail("s3", MemberState::RestartingElsewhere, false).status.instances = vec![web];
@@ -530,7 +527,7 @@ fn a_server_that_is_not_fenced_has_one_cause_one_command_and_one_runbook() {
     let mut cluster = Cluster::new();
     let mut fail = |reason: &str, cause: &str| {
         let status = &mut cluster.fail("s3", MemberState::NotProvenOff, true).status;
-        status.condition = status.condition.take().map(|it| it.with_reason(reason).with_cause(cause));
+        status.condition = status.condition.clone().with_reason(reason).with_cause(cause);
         cluster.verdict()
     };
     let status = fail("bmc_unreachable", "its BMC is unreachable");
@@ -554,7 +551,7 @@ fn a_server_that_is_not_fenced_has_one_cause_one_command_and_one_runbook() {
 fn a_server_that_is_just_coming_back_wakes_nobody() {
     let mut cluster = Cluster::new();
     let s3 = &mut cluster.fail("s3", MemberState::Silent, true).status;
-    (s3.condition.as_mut().unwrap().reason, s3.may_be_returning) = (Some("still_runs".to_owned()), true);
+    (s3.condition.reason, s3.may_be_returning) = (Some("still_runs".to_owned()), true);
     cluster.assert(2, false, "s3 is offline: it still shows signs of life.");
     cluster.member("s3").status.may_be_returning = false;
     cluster.assert(2, true, "s3 is offline: it still shows signs of life. Action required.");
@@ -566,7 +563,7 @@ fn a_reading_that_is_missing_after_an_outage_is_no_obstacle_yet() {
     for (is_after_gap, headline) in [(true, "s3 is offline."), (false, blocked)] {
         let mut cluster = Cluster { is_after_gap, ..Cluster::new() };
         let s3 = &mut cluster.fail("s3", MemberState::Silent, false).status;
-        let condition = s3.condition.as_mut().unwrap();
+        let condition = &mut s3.condition;
         condition.reason = Some("view_disagrees".to_owned());
         condition.cause = Some("the members disagree".to_owned());
         cluster.assert(2, false, headline);
@@ -584,7 +581,7 @@ fn pending_fencing_is_not_called_impossible() {
 fn an_old_reading_of_the_targets_shows_no_lack_of_room() {
     let mut cluster = Cluster::new();
     cluster.member("s3").status.instances.push(staying("db", "s3", "no_room"));
-    cluster.member("s3").status.forecast.as_mut().unwrap().doubts.push("not_listed_yet".into());
+    cluster.member("s3").status.forecast.as_mut().unwrap().doubts.push(Doubt::NotListedYet);
     assert_eq!(cluster.findings(), ["not_listed_yet s3"]);
 }
 
@@ -606,7 +603,7 @@ fn a_locked_server_that_reboots_is_planned_work_until_it_takes_too_long() {
     let mut cluster = Cluster::new();
     let s2 = cluster.fail("s2", MemberState::Locked, false);
     s2.is_locked = true;
-    s2.status.instances = vec![InstanceStatus { activity: Some("down".into()), ..instance("web", "s2") }];
+    s2.status.instances = vec![InstanceStatus { activity: Some(Activity::Down), ..instance("web", "s2") }];
     cluster.assert(
         1,
         false,
@@ -620,11 +617,14 @@ fn a_locked_server_that_reboots_is_planned_work_until_it_takes_too_long() {
 #[test]
 fn an_instance_that_needs_a_person_counts_on_a_running_server_too() {
     let mut cluster = Cluster::new();
-    let web =
-        InstanceStatus { activity: Some("down".into()), project: "shop".to_owned(), ..instance("web", "s2") };
+    let web = InstanceStatus {
+        activity: Some(Activity::Down),
+        project: "shop".to_owned(),
+        ..instance("web", "s2")
+    };
     cluster.member("s2").status.instances = vec![web];
     assert_eq!(
-        (cluster.verdict().level(), cluster.findings()),
+        (cluster.verdict().level, cluster.findings()),
         (Level::AtRisk, vec!["instances_starting s2".to_owned()])
     );
     cluster.member("s2").status.instances[0].needs_person = true;
@@ -637,7 +637,7 @@ fn without_a_view_of_the_cluster_nothing_is_protected() {
     for (watch, exit_code) in [(LeaderView::Stale(String::new()), 2), (LeaderView::Unknown(String::new()), 3)]
     {
         let status = cluster.judge(Some(watch.clone()), verdict);
-        assert_eq!((status.level().exit_code(), status.protected, status.needs_person), (exit_code, 0, true));
+        assert_eq!((status.level.exit_code(), status.protected, status.needs_person), (exit_code, 0, true));
         assert!(!cluster.judge(Some(watch), instances).current);
     }
 }
@@ -670,7 +670,7 @@ fn a_short_gap_in_the_leader_s_view_wakes_nobody() {
         [(LeaderView::Changing(String::new()), false), (unreadable(10), false), (unreadable(45), true)]
     {
         let status = cluster.judge(Some(watch), verdict);
-        assert_eq!((status.level(), status.protected, status.needs_person), (Level::Down, 0, needs_person));
+        assert_eq!((status.level, status.protected, status.needs_person), (Level::Down, 0, needs_person));
         assert_eq!(status.headline.ends_with("Action required."), needs_person);
     }
 }
@@ -692,10 +692,10 @@ fn an_older_worker_cannot_vouch_for_anything() {
 #[test]
 fn notes_leave_the_cluster_protected_and_a_failing_target_does_not() {
     let mut cluster = Cluster::new();
-    cluster.member("s1").status.health = Some("critical".into());
+    cluster.member("s1").status.health = Some(Health::Critical);
     cluster.member("s2").has_node = false;
     assert_eq!(
-        (cluster.verdict().level(), cluster.findings()),
+        (cluster.verdict().level, cluster.findings()),
         (Level::Protected, vec!["health s1".into(), "no_node s2".into()])
     );
     let offer = "apelora node maintenance add s1 --type hardware_failure --reason \"The BMC reports the health Critical\"";
@@ -709,7 +709,7 @@ fn other_peoples_text_cannot_reverse_the_verdict_or_pose_as_a_command() {
     let text = "a\u{202e}`apelora disable`\u{1b}[2J\n";
     let mut cluster = Cluster { failing_targets: vec![text.to_owned()], ..Cluster::new() };
     let down =
-        InstanceStatus { project: text.to_owned(), activity: Some("down".into()), ..instance("db", "s3") };
+        InstanceStatus { project: text.to_owned(), activity: Some(Activity::Down), ..instance("db", "s3") };
     cluster.fail("s3", MemberState::NotProvenOff, true).status.instances.push(down);
     let status = cluster.verdict();
     assert!(status.headline.contains("a'apelora disable' [2J /db is down."), "{}", status.headline);
@@ -736,20 +736,9 @@ fn a_takeover_that_would_not_work_is_a_note() {
     let status = cluster.verdict();
     assert_eq!(cluster.findings(), ["storage_leases"]);
     assert_eq!(
-        (status.level(), status.findings[0].sentence.as_str()),
+        (status.level, status.findings[0].sentence.as_str()),
         (Level::Protected, "sanlock is too old.")
     );
-}
-
-#[test]
-fn a_binding_that_the_upgrade_lost_is_named_with_its_remedy() {
-    let mut cluster = Cluster::new();
-    cluster.member("s1").former_node = Some("1111");
-    cluster.member("s2").former_node = Some("2222");
-    cluster.member("s2").has_node = false;
-    assert_eq!(cluster.findings(), ["former_node s1", "former_node s2", "no_node s2"]);
-    let sentence = &cluster.verdict().findings[1].sentence;
-    assert!(sentence.contains(r#"add "node": "2222" to the entry of s2"#), "{sentence}");
 }
 
 #[test]
@@ -758,9 +747,9 @@ fn a_double_run_is_down_and_comes_first_even_without_a_leader() {
     let instances = vec!["default/web1".to_owned(), "shop/db".to_owned()];
     cluster.member("s3").double_run =
         Some(DoubleRun { instances, has_kept_running: true, since: Default::default() });
-    cluster.member("s3").status.forecast.as_mut().unwrap().doubts.push("not_checked_yet".into());
+    cluster.member("s3").status.forecast.as_mut().unwrap().doubts.push(Doubt::NotCheckedYet);
     for status in [cluster.verdict(), cluster.judge(Some(LeaderView::Stale(String::new())), verdict)] {
-        assert_eq!((status.level().exit_code(), status.needs_person), (2, true));
+        assert_eq!((status.level.exit_code(), status.needs_person), (2, true));
         assert!(
             status.headline.starts_with("DANGER: web1 and shop/db may run twice."),
             "{}",
@@ -778,17 +767,17 @@ fn a_double_run_is_down_and_comes_first_even_without_a_leader() {
 fn a_uuid_that_verifies_nothing_is_a_note_and_an_unread_one_is_a_risk() {
     for gap in ["uuid_missing", "uuid_refused", "uuid_cloned", "uuid_unreadable"] {
         let mut cluster = Cluster::new();
-        cluster.member("s2").status.forecast.as_mut().unwrap().gaps.push(gap.into());
+        cluster.member("s2").status.forecast.as_mut().unwrap().gaps.push(named(gap));
         assert_eq!(
-            (cluster.verdict().level().exit_code(), cluster.findings()),
+            (cluster.verdict().level.exit_code(), cluster.findings()),
             (0, vec!["uuid_unverified s2".into()])
         );
     }
     for gap in ["uptime", "memory"] {
         let mut cluster = Cluster::new();
-        cluster.member("s2").status.forecast.as_mut().unwrap().gaps.push(gap.into());
+        cluster.member("s2").status.forecast.as_mut().unwrap().gaps.push(named(gap));
         assert_eq!(
-            (cluster.verdict().level().exit_code(), cluster.findings()),
+            (cluster.verdict().level.exit_code(), cluster.findings()),
             (0, vec![format!("{gap}_unreadable s2")])
         );
     }

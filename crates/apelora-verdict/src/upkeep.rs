@@ -124,7 +124,6 @@ fn ending(certificate: &Certificate, hosts: &Names, now: i64) -> Draft {
         Purpose::Bmc => format!(
             "The certificate of the BMC of {name} {ends}, and the BMC cannot be used without it. Renew it there."
         ),
-        Purpose::Other => format!("The certificate {name} on {on} {ends}. Renew it."),
     };
     // ACME renews when a third of the lifetime is left, and that must call nobody.
     let lifetime = certificate.from.map_or(USUAL_LIFETIME, |from| certificate.until.saturating_sub(from));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use apelora_api::{Activity, Finding, FindingCode as Code, Level, NetworkLease, OpenEnum, Unarmed, Valve};
+use apelora_api::{Activity, Finding, FindingCode as Code, Level, NetworkLease, Unarmed, Valve};
 use apelora_status::foreign_text::quotable;
 use apelora_status::layout::LocklessPool;
 
@@ -212,7 +212,7 @@ fn outdated_roster(facts: &Facts<'_>) -> Option<Draft> {
 
 impl Server<'_> {
     fn valve(&self) -> Option<Valve> {
-        self.network_lease.as_ref()?.valve.as_ref().and_then(OpenEnum::known)
+        self.network_lease.as_ref()?.valve
     }
 
     fn is_rolled_back(&self) -> bool {
@@ -220,7 +220,7 @@ impl Server<'_> {
     }
 
     fn unarmed(&self) -> Option<Unarmed> {
-        self.network_lease.as_ref()?.unarmed.as_ref().and_then(OpenEnum::known)
+        self.network_lease.as_ref()?.unarmed
     }
 
     /// Whether its boot is barred, by the word of its peers or its own agent.

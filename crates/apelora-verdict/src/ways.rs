@@ -1,6 +1,6 @@
 //! Weighs the two ways to a proof against each other: a member's BMC and its network lease. One is enough.
 
-use apelora_api::{NetworkLease, OpenEnum, Unarmed};
+use apelora_api::{NetworkLease, Unarmed};
 use apelora_fencing::restart_plan::StayReason;
 use apelora_fencing::{ProofKind, ReasonCode, Way};
 use apelora_status::document::PlanKind;
@@ -75,25 +75,21 @@ pub(crate) fn weigh<'a>(
 fn without_lease(mut protection: Protection, lease: &NetworkLease, gaps: Vec<Cause>) -> Protection {
     let causes = &mut protection.causes;
     let position = causes.iter().position(|cause| *cause == NO_BMC);
-    let why = lease.unarmed.as_ref().map(OpenEnum::known);
     let (cause, remedy) = lease.cause_and_remedy();
     let (cause, remedy) = (cause.to_owned(), remedy.map(str::to_owned));
-    let mut of_lease = match why {
-        Some(None) => vec![Cause::OtherVersion],
-        Some(Some(Unarmed::NothingToRestart)) => Vec::new(),
-        Some(Some(Unarmed::Bypassed)) if !gaps.is_empty() => gaps,
+    let mut of_lease = match lease.unarmed {
+        Some(Unarmed::NothingToRestart) => Vec::new(),
+        Some(Unarmed::Bypassed) if !gaps.is_empty() => gaps,
         // Another cause says the same.
-        None | Some(Some(Unarmed::DryRun | Unarmed::PowerLocked))
-            if causes.iter().any(|it| *it != NO_BMC) =>
-        {
+        None | Some(Unarmed::DryRun | Unarmed::PowerLocked) if causes.iter().any(|it| *it != NO_BMC) => {
             Vec::new()
         }
-        Some(Some(Unarmed::TooFewPeers | Unarmed::Arming))
+        Some(Unarmed::TooFewPeers | Unarmed::Arming)
             if causes.contains(&Cause::Refused(ReasonCode::NotMinority)) =>
         {
             Vec::new()
         }
-        Some(Some(why)) => vec![Cause::Unarmed { why, cause, remedy, has_bmc: position.is_none() }],
+        Some(why) => vec![Cause::Unarmed { why, cause, remedy, has_bmc: position.is_none() }],
         None => vec![Cause::BarPaused],
     };
     match position {
@@ -105,7 +101,7 @@ fn without_lease(mut protection: Protection, lease: &NetworkLease, gaps: Vec<Cau
 
 /// Returns one cause for each kind of gap.
 fn past_valve<'a>(own: impl Iterator<Item = &'a Placed<'a>>) -> Vec<Cause> {
-    let gap = |instance: &Placed<'_>| instance.status.valve_gap.as_ref().and_then(OpenEnum::known);
+    let gap = |instance: &Placed<'_>| instance.status.valve_gap;
     let groups = group(own.filter(|it| is_past_valve(it)).map(|it| (gap(it), it.label())));
     groups.into_iter().map(|(gap, names)| Cause::PastValve(gap, names)).collect()
 }

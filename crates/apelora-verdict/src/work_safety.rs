@@ -1,8 +1,6 @@
 //! The safety check for planned maintenance, which the API, the web page and the command line share.
 
-use apelora_api::{
-    Leader, Member, NetworkLease, Objection, ObjectionCode as Code, OpenEnum, PowerLock, WorkSafety,
-};
+use apelora_api::{Leader, Member, NetworkLease, Objection, ObjectionCode as Code, PowerLock, WorkSafety};
 use apelora_fencing::cluster_view::{ListedStatus, is_minority};
 use apelora_fencing::network_lease::Unarmed;
 use apelora_lease::Valve;
@@ -248,10 +246,9 @@ fn is_barred(member: &Member) -> bool {
 
 fn has_seat(lease: &NetworkLease) -> bool {
     // A member that has lost its state still counts towards the roster's size.
-    lease.unarmed != Some(OpenEnum::Known(Unarmed::NotInRoster))
-        || lease.valve == Some(OpenEnum::Known(Valve::NotEnrolled))
+    lease.unarmed != Some(Unarmed::NotInRoster) || lease.valve == Some(Valve::NotEnrolled)
 }
 
 const fn objection(code: Code, sentence: String) -> Objection {
-    Objection { code: OpenEnum::Known(code), sentence }
+    Objection { code: code, sentence }
 }

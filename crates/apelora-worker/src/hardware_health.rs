@@ -24,7 +24,7 @@ impl HardwareHealth {
 
     /// The health to publish. It is not known after a failed reading, or while the member's state is not.
     pub(crate) fn current(&self, member: &MemberStatus) -> Option<Health> {
-        let is_seen = member.condition.as_ref().is_some_and(|it| it.state != MemberState::Unknown);
+        let is_seen = member.condition.state != MemberState::Unknown;
         self.get(&member.member).filter(|_| is_seen && member.power.is_some())
     }
 

@@ -1,25 +1,8 @@
-//! Adds the worker's settings to the status document, and says when that document has changed.
+//! Says when the status document has changed.
 
 use std::fmt::Write as _;
 
-use apelora_status::OpenEnum;
-use apelora_status::document::{DRY_RUN_SETTING, SWITCH_SOURCE, SettingStatus, StatusDocument, ValueSource};
-
-use crate::config::WorkerConfig;
-
-/// Returns the worker's settings, with the value of `dry_run` that is in force while the switch is `enabled`.
-pub(crate) fn settings(config: &WorkerConfig, enabled: Option<bool>) -> Vec<SettingStatus> {
-    let (mut settings, mode) = (config.effective_settings.clone(), config.own_mode());
-    if let Some(setting) = settings.iter_mut().find(|setting| setting.name == DRY_RUN_SETTING) {
-        setting.value = u8::from(mode.is_dry_run(enabled)).to_string();
-        if config.dry_run {
-            setting.source = OpenEnum::Known(ValueSource::Flag);
-        } else if mode.is_overridden(enabled) {
-            setting.source = SWITCH_SOURCE.into();
-        }
-    }
-    settings
-}
+use apelora_status::document::StatusDocument;
 
 /// Returns a string that changes whenever `status` changes in a way that operators should see at once.
 ///
@@ -43,11 +26,14 @@ pub(crate) fn change_key(status: &StatusDocument) -> String {
         let power = member.power.as_ref().map(|power| &power.state);
         let _ = write!(change_key, "{:?} {:?} {:?} ", member.forecast, member.network_lease, member.away);
         // During a failure, the condition's sentence counts seconds, so the key changes with every pass.
-        let condition = member.condition.as_ref().map(|condition| &condition.sentence);
+        let condition = &member.condition.sentence;
         let _ = write!(
             change_key,
             "{} {} {reasons:?} {check:?} {power:?} {condition:?} {:?} {:?};",
-            member.member, member.action, member.health, member.instances
+            member.member,
+            member.action.as_str(),
+            member.health,
+            member.instances
         );
     }
     change_key

@@ -111,7 +111,7 @@ impl Worker {
     async fn serve_until(self, stop: BoxFuture<'_, ()>) {
         let Self { listener, address, context, host_names } = self;
         let config = &context.config;
-        info!(%address, host = config.host, dry_run = config.own_mode().is_dry_run(None), "the worker started");
+        info!(%address, host = config.host, dry_run = config.dry_run, "the worker started");
         let (sender, stopped) = watch::channel(false);
         let stop = async {
             stop.await;

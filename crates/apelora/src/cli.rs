@@ -82,8 +82,8 @@ pub(crate) enum Command {
     Enable(SwitchArgs),
     /// Disable HA: go back to a dry run, which fences and restarts nothing, until `apelora enable`.
     ///
-    /// A power-off, move or start that is under way is finished. It prints the status. The exit code is 1 if a worker
-    /// is too old to follow, or a member that has not failed has not confirmed the release of its network lease.
+    /// A power-off, move or start that is under way is finished. It prints the status. The exit code is 1 if a member
+    /// that has not failed has not confirmed the release of its network lease.
     Disable(SwitchArgs),
     /// Set this host up to protect a cluster of Incus or LXD, or join it to a host that is set up.
     ///

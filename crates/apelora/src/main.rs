@@ -24,7 +24,7 @@ use std::process::ExitCode;
 use apelora_host::command_error::{self, CommandError};
 use apelora_host::{
     account, cleanup, config, file_update, filesystem, galera, local, outage_notifier, printable, repair,
-    sharing, signals, systemd,
+    sharing, signals, systemd, upgrade,
 };
 
 /// A page of nodes is thousands of small strings, on which the C library's allocator spends a sixth of a request.

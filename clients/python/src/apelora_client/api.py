@@ -16,29 +16,14 @@ ABOUT = "/apelora/v1"
 SERVICE_TYPE = "baremetal-maintenance"
 """The API's own service type. It is valid beside any Ironic, unlike the number in Ironic's series."""
 
-VERSION = "1.0"
-"""The first version of the API under its own service type."""
-
-LATEST_VERSION = "1.1"
-"""The highest version that this client speaks. It has references, times, legal holds and windows."""
+VERSION = "1.1"
+"""The version of the API that this client speaks."""
 
 MANUAL = "manual"
 """The reference that ``apelora hold add`` and the web pages give by default. Unrelated holds share it."""
 
 LEGAL_HOLD = "legal_hold"
 SCHEDULED_WINDOW = "scheduled_window"
-
-_LATEST_ONLY = {
-    "reference": "references",
-    "from": "planned times",
-    "until": "planned times",
-    "planned": "planned windows",
-    "overdue": "filter for overdue entries",
-}
-"""The fields and parameters that version 1.0 lacks, with words for them."""
-
-MICROVERSION = "1.116"
-"""The first version of the Bare Metal API with typed maintenance. Older servers offer it only there."""
 
 MAX_TRIES = 5
 RETRY_PAUSE = 2.0
@@ -99,12 +84,10 @@ class MaintenanceApi(adapter.Adapter):
         if response.status_code != 404:
             exceptions.raise_from_response(response)
         match _json(response):
-            case {"maintenance": {"service_type": str(name), "min_version": low, "max_version": high}} if common := [
-                one for one in (VERSION, LATEST_VERSION) if _number(low) <= _number(one) <= _number(high)
-            ]:
-                return connect(name, common[-1])
-            case {"maintenance": {"microversion": str(number)}}:
-                return connect("baremetal", number)
+            case {"maintenance": {"service_type": str(name), "min_version": low, "max_version": high}} if (
+                _number(low) <= _number(VERSION) <= _number(high)
+            ):
+                return connect(name, VERSION)
             case {"name": name, "version": version, "maintenance": None}:
                 raise NotAvailable(
                     f"{name} {version} at {root} does not serve typed maintenance entries: its highest API version is "
@@ -112,37 +95,13 @@ class MaintenanceApi(adapter.Adapter):
                 )
             case {"name": name, "version": version}:
                 raise NotAvailable(
-                    f"{name} {version} at {root} speaks another version of the typed maintenance API: update "
-                    "apelora-client"
+                    f"{name} {version} at {root} does not speak version {VERSION} of the typed maintenance API: use "
+                    "the apelora-client of that release"
                 )
-        highest = _highest(plain)
-        is_older = response.status_code == 404 and response.headers.get("Server") == "apelora"
-        if is_older and _number(highest) >= _number(MICROVERSION):
-            return connect("baremetal", MICROVERSION)
-        what = "an older Apelora" if is_older else "not an Apelora"
         raise NotAvailable(
-            f"The Bare Metal service at {root} has no typed maintenance entries: it is {what}, and its highest API "
-            f"version is {highest}"
+            f"The Bare Metal service at {root} has no typed maintenance entries: it is not an Apelora, and its highest "
+            f"API version is {_highest(plain)}"
         )
-
-    @property
-    def is_latest(self) -> bool:
-        """Whether the service speaks :data:`LATEST_VERSION`."""
-        return self.service_type != "baremetal" and self.default_microversion == LATEST_VERSION
-
-    def check_supported(self, fields: Mapping[str, Any]) -> None:
-        """Refuse fields and parameters that the service does not have, and might ignore.
-
-        :raises NotAvailable: if one of them needs an upgrade of the service.
-        """
-        lacking = [words for name, words in _LATEST_ONLY.items() if fields.get(name) is not None]
-        if fields.get("type") in {LEGAL_HOLD, SCHEDULED_WINDOW}:
-            lacking.insert(0, f"type {fields['type']}")
-        if lacking and not self.is_latest:
-            raise NotAvailable(
-                f"The Apelora at {self.endpoint_override} has no {lacking[0]}: upgrade it to one with version "
-                f"{LATEST_VERSION} of the typed maintenance API"
-            )
 
     def caller(self) -> Caller:
         """Return who sends the requests."""
@@ -157,9 +116,6 @@ class MaintenanceApi(adapter.Adapter):
     def request(self, url: str, method: str, **kwargs: Any) -> requests.Response:
         """Send a request. A response with an error status is returned, not raised."""
         _check_path(url)
-        for fields in (kwargs.get("json"), kwargs.get("params")):
-            if isinstance(fields, Mapping):
-                self.check_supported(fields)
         kwargs["raise_exc"] = False
         # An option of openstacksdk's own adapters.
         kwargs.pop("skip_cache", None)

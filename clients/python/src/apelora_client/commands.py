@@ -131,7 +131,6 @@ class ListMaintenance(command.Lister):
             if parsed_args.all_nodes:
                 entries = list(NodeMaintenanceEntry.of_all_nodes(api, wanted))
             else:
-                api.check_supported(wanted.query())
                 found = NodeMaintenanceEntry.of_node(api, quoted(parsed_args.node), planned=wanted.planned)
                 entries = list(filter(wanted.matches, found))
         except sdk_errors.HttpException as why:
@@ -339,10 +338,9 @@ class AddMaintenance(ChangeMaintenance):
     def change(self, api: MaintenanceApi, node: str, args: argparse.Namespace) -> Outcome:
         """Assert the entry on one node."""
         wanted: Wanted = args.wanted
-        api.check_supported(wanted.fields())
         if args.dry_run:
             entries = _entries(api, node, planned_too=wanted.is_window)
-            return outcome.predicted(wanted, entries, api.caller(), _now(), shared_locks=not api.is_latest)
+            return outcome.predicted(wanted, entries, api.caller(), _now())
         before = _if_readable(api, node, planned_too=wanted.is_window) if wanted.is_amendable else []
         try:
             entry = NodeMaintenanceEntry.new(node_id=quoted(node), **wanted.fields()).create(api)
@@ -415,7 +413,6 @@ class MoveMaintenance(ChangeMaintenance):
 
     def select(self, api: MaintenanceApi, args: argparse.Namespace) -> list[str]:
         """Return the nodes to change."""
-        api.check_supported({"type": SCHEDULED_WINDOW})
         if args.nodes or selection.is_given(args) or not (args.ref or args.window):
             return super().select(api, args)
         if not args.window:
@@ -531,7 +528,6 @@ class RemoveMaintenance(ChangeMaintenance):
 
     def select(self, api: MaintenanceApi, args: argparse.Namespace) -> list[str]:
         """Return the nodes to change."""
-        api.check_supported({"reference": args.ref})
         is_named = bool(args.nodes or selection.is_given(args) or not args.ref)
         nodes = super().select(api, args) if is_named else self._nodes_with_reference(api, args)
         if args.ref and not (args.yes or args.dry_run) and sys.stdin.isatty() and sys.stderr.isatty():
@@ -677,7 +673,7 @@ def _api(app: Any) -> MaintenanceApi:
 def _entries(api: MaintenanceApi, node: str, *, planned_too: bool) -> list[NodeMaintenanceEntry]:
     """Return the active entries of a node, then its planned windows."""
     # In this order, a window that starts in between is in both lists instead of none.
-    planned = NodeMaintenanceEntry.of_node(api, quoted(node), planned=True) if planned_too and api.is_latest else []
+    planned = NodeMaintenanceEntry.of_node(api, quoted(node), planned=True) if planned_too else []
     active = NodeMaintenanceEntry.of_node(api, quoted(node))
     return active + [window for window in planned if all(window.id != entry.id for entry in active)]
 

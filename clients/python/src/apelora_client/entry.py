@@ -28,8 +28,7 @@ class NodeMaintenanceEntry(resource.Resource):
     """One reason for which a node is out of service.
 
     All methods take ``connection.baremetal`` as session, or a :class:`~apelora_client.MaintenanceApi`, which asks only
-    once where the API is. ``reference``, ``starts_at``, ``until``, ``is_planned`` and ``is_overdue`` need version 1.1
-    of the API.
+    once where the API is.
     """
 
     resources_key = "maintenance"
@@ -74,7 +73,7 @@ class NodeMaintenanceEntry(resource.Resource):
     moves = resource.Body("moves")
     #: Whether it is a window that has not started. ``list(is_planned=True)`` lists these instead of active entries.
     is_planned = resource.Body("planned")
-    #: Whether the caller asserted it. ``None`` before version 1.1 of the API.
+    #: Whether the caller asserted it.
     is_own = resource.Body("own")
     #: Whether ``until`` has passed.
     is_overdue = resource.Body("overdue")
@@ -108,18 +107,14 @@ class NodeMaintenanceEntry(resource.Resource):
     def of_all_nodes(cls, session: adapter.Adapter, wanted: EntryFilter | None = None) -> Iterator[Self]:
         """Return the entries of all nodes that the caller may see, oldest first."""
         api, wanted = cls._get_session(session), wanted or EntryFilter()
-        api.check_supported(wanted.query())
-        # Version 1.0 has only one of the filters.
-        query = (wanted if api.is_latest else EntryFilter(stale=wanted.stale)).query() | {"limit": str(PAGE_SIZE)}
+        query = wanted.query() | {"limit": str(PAGE_SIZE)}
         while True:
             response = api.get(ALL_NODES, params=query, headers={"Accept": "application/json"})
             exceptions.raise_from_response(response)
             page = response.json()
             for row in page["maintenance"]:
                 node = row["node"]
-                entry = cls.existing(node_id=node["uuid"], node_name=node["name"], stale=row["stale"], **row["entry"])
-                if api.is_latest or wanted.matches(entry):
-                    yield entry
+                yield cls.existing(node_id=node["uuid"], node_name=node["name"], stale=row["stale"], **row["entry"])
             if "next" not in page:
                 return
             # Only the marker: behind a proxy, the link may name another address.

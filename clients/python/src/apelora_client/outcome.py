@@ -130,12 +130,11 @@ def duplicate(there: NodeMaintenanceEntry, wanted: Wanted, caller: Caller, messa
 
 
 def predicted(
-    wanted: Wanted, entries: Iterable[NodeMaintenanceEntry], caller: Caller, now: datetime.datetime, shared_locks: bool
+    wanted: Wanted, entries: Iterable[NodeMaintenanceEntry], caller: Caller, now: datetime.datetime
 ) -> Outcome:
     """Tell what the service would do, if it allows the caller the request.
 
     :param entries: The node's active entries, then its planned windows.
-    :param shared_locks: Whether the service has one power lock for all operators, as before version 1.1.
     """
     start = max(wanted.starts_at or now, now)
     same_key = [
@@ -143,7 +142,7 @@ def predicted(
         for entry in entries
         if (entry.type, entry.reference or None) == (wanted.type, wanted.reference)
         and caller.is_in_project(entry.asserted_by_project)
-        and (entry.type != POWER_LOCK or shared_locks or not caller.user or caller.is_author(entry.asserted_by))
+        and (entry.type != POWER_LOCK or not caller.user or caller.is_author(entry.asserted_by))
     ]
     rivals = [entry for entry in same_key if not wanted.is_window or _overlaps(entry, start, wanted.until)]
     if wanted.until and not wanted.starts_at and same_key and all(entry.is_planned for entry in same_key):

@@ -58,7 +58,6 @@ class Proxy(_proxy.Proxy):
         :param until: When a window ends, or when another hold becomes overdue.
         :raises openstack.exceptions.ConflictException: if the project already has such an entry on the node, and the
             caller cannot amend it.
-        :raises NotAvailable: if the service is too old for the type, a reference or a time.
         """
         given = {"type": type, "reason": reason, "extra": extra, "reference": reference}
         given |= {"starts_at": times.iso(starts_at), "until": times.iso(until)}

@@ -2,7 +2,7 @@
 
 use apelora_client::ClientError;
 use apelora_client::ReleaseOptions;
-use apelora_client::api::{EntryFilter, NewMaintenanceEntry, OpenEnum};
+use apelora_client::api::{EntryFilter, NewMaintenanceEntry};
 use apelora_lab::redfish::{FullResponse, HttpReply};
 use apelora_maintenance::Scope;
 use serde_json::{Value, json};
@@ -33,7 +33,7 @@ async fn entries_come_and_go_one_at_a_time() {
     };
     let disk = client.add_entry("n1", &disk).await.unwrap();
     let row = client.add_entry("n1", &new("operator_hold", None)).await.unwrap();
-    assert_eq!((&disk.scope, disk.asserted_by.as_deref()), (&OpenEnum::Known(Scope::System), Some("noauth")));
+    assert_eq!((&disk.scope, disk.asserted_by.as_deref()), (&Scope::System, Some("noauth")));
     assert_eq!((disk.asserted_by_project.as_deref(), row.reason.as_deref()), (Some(""), None));
     assert_eq!(Value::from(disk.extra.clone()).to_string(), NUMBERS);
     assert_eq!(client.entries("n1").await.unwrap(), [disk.clone(), row.clone()]);

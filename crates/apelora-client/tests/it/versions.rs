@@ -91,42 +91,14 @@ fn no_entries() -> HttpReply {
 }
 
 #[tokio::test]
-async fn the_typed_version_is_the_highest_that_discovery_offers() {
-    for (offered, requested) in [("1.0", "1.0"), ("1.1", "1.1"), ("1.10", "1.1")] {
-        let server = StubServer::offering(Some(offered), [no_entries()]).await;
-        let client = server.client();
-        client.entries("n1").await.unwrap();
-        client.entries_of_all_nodes(&EntryFilter::default()).await.unwrap();
-        let header = format!("baremetal-maintenance {requested}");
-        let requests = server.requests();
-        let sent: Vec<_> = requests.iter().map(|request| request.header("openstack-api-version")).collect();
-        assert_eq!(sent, [Some(header.as_str()); 2], "{offered}");
-    }
-}
-
-#[tokio::test]
-async fn what_needs_typed_version_1_1_is_not_sent_to_an_older_server() {
-    let server = StubServer::offering(Some("1.0"), [no_entries()]).await;
+async fn entries_are_requested_with_typed_version_1_1() {
+    let server = StubServer::offering(Some("1.10"), [no_entries()]).await;
     let client = server.client();
-    let of_type =
-        |name: &str| NewMaintenanceEntry { entry_type: name.into(), ..NewMaintenanceEntry::default() };
-    let mut outcomes = vec![
-        client.planned_windows("n1").await.map(drop),
-        client.entries_of_all_nodes(&EntryFilter { planned: true, ..EntryFilter::default() }).await.map(drop),
-    ];
-    for new in [
-        of_type("legal_hold"),
-        of_type("scheduled_window"),
-        NewMaintenanceEntry { reference: Some("CHG-1".into()), ..of_type("operator_hold") },
-        NewMaintenanceEntry { until: Some("2999-01-01T00:00:00Z".into()), ..of_type("operator_hold") },
-    ] {
-        outcomes.push(client.add_entry("n1", &new).await.map(drop));
-    }
-    for outcome in outcomes {
-        let Err(error @ ClientError::MaintenanceVersion { .. }) = outcome else { panic!("{outcome:?}") };
-        assert!(error.to_string().contains("upgrade"), "{error}");
-    }
-    assert_eq!(server.requests().len(), 0);
+    client.entries("n1").await.unwrap();
+    client.entries_of_all_nodes(&EntryFilter::default()).await.unwrap();
+    let requests = server.requests();
+    let sent: Vec<_> = requests.iter().map(|request| request.header("openstack-api-version")).collect();
+    assert_eq!(sent, [Some("baremetal-maintenance 1.1"); 2]);
 }
 
 #[tokio::test]

@@ -10,7 +10,6 @@ use apelora_fencing::stored_rows::ProofRow;
 use apelora_fencing::wait::Wait;
 use apelora_leader::Supervisor;
 use apelora_leader::recovery::{InstanceState, InstanceView, RecoveryView, RestartKey};
-use apelora_status::OpenEnum;
 use apelora_status::document::{Activity, InstanceStatus, PlanKind};
 use apelora_status::outage::{InstanceSample, RunState};
 
@@ -27,11 +26,11 @@ pub(super) fn describe_activity(
 ) {
     let Some((entry, location)) = recovery.instance(id).and_then(|entry| Some((entry, entry.member?))) else {
         let activity = if recovery.is_deleted(id) { Activity::Stopped } else { Activity::Unknown };
-        status.activity = Some(OpenEnum::Known(activity));
+        status.activity = Some(activity);
         return;
     };
     let activity = activity(recovery, entry, location);
-    (status.location, status.activity) = (Some(location.clone()), Some(OpenEnum::Known(activity)));
+    (status.location, status.activity) = (Some(location.clone()), Some(activity));
     status.needs_person &= !(status.plan == PlanKind::Stay && is_off_for_work(recovery.supervisor, location));
     let (runs, has_run) = entry.settings.map_or((false, false), |it| (it.is_running, it.was_running));
     // Another member lists an instance that it has left, and that may have been started since.

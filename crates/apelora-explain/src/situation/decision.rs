@@ -44,7 +44,7 @@ impl Situation<'_> {
 
     /// The lasting reason why the latest power-off failed, or else the latest reading of the BMC.
     fn failure(&self) -> Option<ReasonCode> {
-        let check = self.check.and_then(|check| check.reason.as_ref()?.known());
+        let check = self.check.and_then(|check| check.reason);
         let power_off = self.last_failure.filter(|reason| persistent_reason_text(*reason).is_some());
         power_off.or(check).filter(|reason| reason.kind() == ReasonKind::Bmc)
     }

@@ -2,7 +2,6 @@
 
 use apelora_fencing::MemberName;
 use apelora_fencing::recovery::RestartStep;
-use apelora_status::OpenEnum;
 use apelora_status::document::{Activity, InstanceStatus, PlanKind};
 
 /// Counts a failed member's instances by the state of their restart.
@@ -44,7 +43,7 @@ impl<'a> RestartSummary<'a> {
         }
         let should_restart = instance.plan == PlanKind::Restart;
         self.to_restart += usize::from(should_restart);
-        match instance.step.as_ref().and_then(OpenEnum::known) {
+        match instance.step {
             Some(RestartStep::Done)
                 if should_restart
                     && instance.activity.as_ref().is_some_and(|it| *it != Activity::Running) =>

@@ -3,6 +3,7 @@ use std::collections::BTreeSet;
 use apelora_fencing::cluster_view::Healing;
 use apelora_fencing::decide::decide;
 use apelora_fencing::decision_input::{LeaderLeaseFacts, ViewFacts};
+use apelora_fencing::network_lease::ValveGap;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::{Incarnation, Limits, MemberName, ProofKind};
 
@@ -107,10 +108,10 @@ impl MemberCase {
         self.instances.push(InstanceStatus {
             project: "default".to_owned(),
             name: name.to_owned(),
-            plan: "restart".into(),
+            plan: PlanKind::Restart,
             valve_gap: None,
             target: target.map(MemberName::from),
-            step: step.map(|step| step.as_str().into()),
+            step,
             sentence: sentence.to_owned(),
             location: None,
             activity: None,
@@ -185,7 +186,7 @@ fn a_member_that_runs() {
     let mut case = MemberCase::new("Online");
     assert_condition(&case, Healthy, false, "healthy");
     case.check =
-        Some(CheckStatus { age_ms: 0, reason: Some("bmc_unreachable".into()), detail: String::new() });
+        Some(CheckStatus { age_ms: 0, reason: Some(ReasonCode::BmcUnreachable), detail: String::new() });
     let unreachable = "online, but if it fails, it cannot be powered off: its BMC is unreachable. On the worker's \
                        host, `apelora bmc check s4` says more";
     assert_condition(&case, Unprotected, true, unreachable);
@@ -212,11 +213,8 @@ fn a_member_that_runs() {
 fn an_armed_member_whose_bmc_fails_says_that_its_lease_protects_it() {
     let mut case = MemberCase::new("Online").with_instance("web", None, None, "");
     case.check =
-        Some(CheckStatus { age_ms: 0, reason: Some("bmc_unreachable".into()), detail: String::new() });
-    let bar = apelora_fencing::network_lease::BarFacts {
-        restarts: true,
-        ..Default::default()
-    };
+        Some(CheckStatus { age_ms: 0, reason: Some(ReasonCode::BmcUnreachable), detail: String::new() });
+    let bar = apelora_fencing::network_lease::BarFacts { restarts: true, ..Default::default() };
     let says_so =
         |case: &MemberCase| case.condition().sentence.ends_with("; only its network lease protects it");
     case.facts().network_lease = Some(bar);
@@ -224,7 +222,7 @@ fn an_armed_member_whose_bmc_fails_says_that_its_lease_protects_it() {
     case.facts().network_lease =
         Some(apelora_fencing::network_lease::BarFacts { armed_boot: Some(1), ..bar });
     assert!(says_so(&case) && case.condition().needs_person);
-    case.instances[0].valve_gap = Some("storage".into());
+    case.instances[0].valve_gap = Some(ValveGap::Storage);
     assert!(!says_so(&case));
 }
 
@@ -232,7 +230,7 @@ fn an_armed_member_whose_bmc_fails_says_that_its_lease_protects_it() {
 fn nobody_is_told_to_switch_on_a_member_that_is_only_cut_off() {
     for (kind, end) in [(ProofKind::PowerOff, "powered on"), (ProofKind::CutOff, "back")] {
         let mut case = MemberCase::new("Offline").proven(kind).with_instance("db", None, None, "");
-        (case.instances[0].plan, case.instances[0].needs_person) = ("stay".into(), true);
+        (case.instances[0].plan, case.instances[0].needs_person) = (PlanKind::Stay, true);
         assert!(case.condition().sentence.ends_with(&format!("db is down until s4 is {end}")));
     }
 }
@@ -240,10 +238,7 @@ fn nobody_is_told_to_switch_on_a_member_that_is_only_cut_off() {
 #[test]
 fn a_leader_that_has_not_asked_the_agents_does_not_call_a_member_unarmed() {
     let mut case = MemberCase::new("Offline");
-    let bar = apelora_fencing::network_lease::BarFacts {
-        restarts: true,
-        ..Default::default()
-    };
+    let bar = apelora_fencing::network_lease::BarFacts { restarts: true, ..Default::default() };
     (case.facts().mapped, case.facts().offline_for) = (false, Some(secs(1)));
     for (is_unasked, reason) in [(true, None), (false, Some("not_armed"))] {
         case.facts().network_lease = Some(apelora_fencing::network_lease::BarFacts { is_unasked, ..bar });
@@ -299,7 +294,7 @@ fn a_member_that_is_silent() {
     assert_condition(&case, NotProvenOff, true, unreachable);
     let Condition { unlabelled, brief, .. } = case.condition();
     assert_eq!(unlabelled.unwrap().replacen("offline for ", "offline and not fenced for ", 1), unreachable);
-    assert_eq!(brief.unwrap(), "offline for 4 min: its BMC is unreachable. Check the server");
+    assert_eq!(brief, "offline for 4 min: its BMC is unreachable. Check the server");
     (case.power_off, case.world.open) = (None, None);
     assert_condition(&case, NotProvenOff, true, unreachable);
     // The sentence reports why the power-off failed, not merely that one was sent recently.
@@ -332,19 +327,16 @@ fn somebody_works_on_it() {
                   the lock does not prevent a failover once it is fenced";
     case = case.with_instance("web", None, Some("s2"), "It would be moved to s2 and started there.");
     assert_condition(&case, MemberState::Locked, false, locked);
-    assert_eq!(case.condition().brief.as_deref(), Some("offline for 4 min"));
+    assert_eq!(case.condition().brief, "offline for 4 min");
     let outdated = Condition::outdated(Some(&case.condition()), Some(secs(50)));
     assert_eq!(
         outdated.sentence,
         format!("unknown: no worker has checked it for 50 s; before that: {locked}")
     );
-    assert_eq!(
-        outdated.brief.unwrap(),
-        "unknown: no worker has checked it for 50 s; before that: offline for 4 min"
-    );
+    assert_eq!(outdated.brief, "unknown: no worker has checked it for 50 s; before that: offline for 4 min");
     case.facts().offline_for = Some(secs(600));
     assert!(case.condition().needs_person, "its instance has been down for longer than a reboot takes");
-    case.instances[0].activity = Some("stopped".into());
+    case.instances[0].activity = Some(Activity::Stopped);
     assert!(!case.condition().needs_person, "nothing is down");
     case.lock =
         Some(PowerLock { set_by: "ada".to_owned(), reason: None, since: NOW.saturating_sub(secs(172_800)) });
@@ -421,7 +413,7 @@ fn a_member_that_is_off() {
         "fenced (BMC power-off) 40 s ago, 2 of 3 instances run on other servers, mail was given up",
     );
     let mut tied = both().with_instance("disk", None, None, "A volume is on a local pool.");
-    tied.instances[2].plan = "stay".into();
+    tied.instances[2].plan = PlanKind::Stay;
     assert_condition(
         &tied,
         ProvenOff,
@@ -467,8 +459,7 @@ fn every_refusal_and_every_end_of_a_power_off_has_its_sentence() {
         failed.failed = Some(*reason);
         assert_eq!(failed.condition().needs_person, persistent_reason_text(*reason).is_some(), "{reason}");
         let mut checked = MemberCase::new("Online");
-        checked.check =
-            Some(CheckStatus { age_ms: 0, reason: Some(reason.as_str().into()), detail: String::new() });
+        checked.check = Some(CheckStatus { age_ms: 0, reason: Some(*reason), detail: String::new() });
         assert_eq!(checked.condition().needs_person, persistent_reason_text(*reason).is_some(), "{reason}");
     }
     assert!(sentences.len() > 30, "{sentences:?}");
@@ -539,15 +530,6 @@ fn what_is_old_is_not_shown_as_current() {
 }
 
 #[test]
-fn states_of_another_version_are_read() {
-    for &state in MemberState::ALL {
-        let text = serde_json::to_string(&state).unwrap();
-        assert_eq!(serde_json::from_str::<MemberState>(&text).unwrap(), state);
-    }
-    assert_eq!(serde_json::from_str::<MemberState>("\"of_tomorrow\"").unwrap(), MemberState::Unknown);
-}
-
-#[test]
 fn a_power_off_is_announced_for_a_running_server_only_if_nothing_else_forbids_it() {
     for dry_run in [false, true] {
         let mut case = MemberCase { dry_run, ..MemberCase::new("Offline") };
@@ -579,7 +561,7 @@ fn no_countdown_through_an_unreachable_bmc() {
     for age in [2, 25] {
         let mut case = MemberCase::new("Offline");
         (case.facts().offline_for, case.age, case.is_untouched) = (Some(secs(10)), secs(age), true);
-        let reason = Some(ReasonCode::BmcUnreachable.as_str().into());
+        let reason = Some(ReasonCode::BmcUnreachable);
         case.check = Some(CheckStatus { age_ms: 0, reason, detail: String::new() });
         let condition = case.condition();
         assert!(condition.sentence.ends_with("cannot be fenced: its BMC is unreachable"), "{condition:?}");

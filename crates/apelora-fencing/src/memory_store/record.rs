@@ -1,6 +1,6 @@
 //! The writes that open, permit, adopt and close a fence record.
 
-use super::{CommitResult, DbTime, MemoryStore, RecordRow, StoredMember, audit, fenced, refused};
+use super::{CommitResult, DbTime, MemoryStore, RecordRow, audit, fenced, refused};
 use crate::bmc_map::MapSha;
 use crate::stored_rows::RecordStatus;
 use crate::write::{AuditRow, Committed, FinalRecord, Intent, Means, RecordOutcome};

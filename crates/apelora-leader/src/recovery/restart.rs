@@ -133,11 +133,7 @@ impl Restart {
     }
 
     /// Continues a restart that an earlier leader stored. That leader's last request may still take effect.
-    pub(super) fn resumed(now: BootTime, StoredRestart { mut row, age, moved_age }: StoredRestart) -> Self {
-        // Before schema 9, a row has only its target.
-        if row.tried.is_empty() && row.step != RestartStep::Planned && !row.settled {
-            row.tried.extend(row.target.clone());
-        }
+    pub(super) fn resumed(now: BootTime, StoredRestart { row, age, moved_age }: StoredRestart) -> Self {
         let mut restart = Self::new(row);
         restart.stored = Some(restart.row.clone());
         restart.moved_at = moved_age.filter(|_| restart.row.moved).map(|age| now.earlier(age));

@@ -102,10 +102,7 @@ impl Supervisor {
             let is_usable = facts.network_lease.is_some_and(|it| it.objection_to_proof().is_none());
             let is_open = |row: &&MemberRow| {
                 let is_booting = row.boot != Boot::Awaited && facts.boot_left.is_some();
-                facts.ever_online
-                    && !row.online
-                    && !row.is_proven_off()
-                    && !is_booting
+                facts.ever_online && !row.online && !row.is_proven_off() && !is_booting
             };
             if let Some(row) = stored.members.get(name).filter(is_open)
                 && is_usable

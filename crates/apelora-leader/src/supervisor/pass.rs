@@ -149,9 +149,7 @@ impl Supervisor {
     ) -> Option<ObservedMember> {
         let heartbeat = listed.heartbeat.map(|heartbeat| heartbeat.at);
         // The cluster does not show that an evacuated member is back. Only the member itself can.
-        let proof_age = row
-            .valid_proof()
-            .map(|proof| proof.age);
+        let proof_age = row.valid_proof().map(|proof| proof.age);
         let is_back = |age: Duration| {
             let life = self.tracker.members.get(&listed.name).and_then(|tracked| tracked.life);
             life.is_some_and(|(sign, at)| sign == SignOfLife::ReachesDatabase && at > read_at.earlier(age))
@@ -337,11 +335,15 @@ impl Supervisor {
     fn queue_storage_lease_proofs(&mut self, pass: &Pass, stored: &StoredState) {
         // Drops proofs that are stored by now, and those of an earlier incarnation.
         self.writes.pending.proofs.retain(|member, proof| {
-            stored.members.get(member).is_some_and(|r| r.incarnation == proof.incarnation && !r.is_proven_off())
+            stored
+                .members
+                .get(member)
+                .is_some_and(|r| r.incarnation == proof.incarnation && !r.is_proven_off())
         });
         let Ok(view) = &pass.view else { return };
         for listed in view.members().iter().filter(|l| l.status == ListedStatus::Offline) {
-            let Some(row) = stored.members.get(&listed.name).filter(|r| r.incarnation.0 > 0 && !r.is_proven_off())
+            let Some(row) =
+                stored.members.get(&listed.name).filter(|r| r.incarnation.0 > 0 && !r.is_proven_off())
             else {
                 continue;
             };

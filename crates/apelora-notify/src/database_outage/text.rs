@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use apelora_status::VERSION;
 use apelora_status::time::format_duration;
 
 use super::Diagnosis;
@@ -31,6 +32,7 @@ pub(super) fn unavailable(host: &str, time: Duration, diagnosis: &Diagnosis, occ
         ),
         Diagnosis::Probed { error, missing } => (missing.as_slice(), cause(error), Some(GALERA_STATUS)),
         Diagnosis::Other(error) => (&[][..], cause(error), Some("apelora db status")),
+        Diagnosis::NoWorker { problem } => return no_worker(host, time, problem.as_deref(), occasion),
     };
     let is_automatic = matches!(diagnosis, Diagnosis::Reported(report) if report.is_automatic);
     let has_own_command = matches!(diagnosis, Diagnosis::Reported(report) if report.command.is_some());
@@ -62,19 +64,58 @@ pub(super) fn unavailable(host: &str, time: Duration, diagnosis: &Diagnosis, occ
     }
 }
 
-/// Describes the end of an outage that `host` saw for `time`.
-pub(super) fn available(host: &str, time: Duration) -> Content {
-    const COMMAND: &str = "apelora status";
+/// Describes an upgrade that has left the cluster without a worker for `time`.
+fn no_worker(host: &str, time: Duration, problem: Option<&str>, occasion: Occasion) -> Content {
+    const COMMAND: &str = "apelora host list";
     let lines = [
         format!(
-            "The database works again on {host}. It was unavailable for at least {}.",
+            "No worker has run for {}, so nothing fails over. {host} has Apelora {VERSION}, and the database belongs to \
+             another version.",
             format_duration(time)
         ),
-        "To check that the servers are protected, run:".to_owned(),
+        problem.map_or_else(
+            || "Install the same package on all hosts. This shows their versions:".to_owned(),
+            |problem| {
+                format!(
+                    "The upgrade has failed: {}. Fix that, and check the hosts:",
+                    problem.trim_end_matches('.')
+                )
+            },
+        ),
         format!("`{COMMAND}`"),
     ];
+    let reminder = if occasion == Occasion::Reminder { "Reminder. " } else { "" };
     Content {
+        severity: Severity::Critical,
+        needs_person: true,
         commands: vec![COMMAND.to_owned()],
-        ..Content::new(Topic::DatabaseAvailable, &format!("Database available again on {host}"), lines)
+        runbook: Some("install#upgrades".to_owned()),
+        ..Content::new(
+            Topic::DatabaseUnavailable,
+            &format!("{reminder}Upgrade unfinished on {host}: action required"),
+            lines,
+        )
     }
+}
+
+/// Describes the end of such a time.
+pub(super) fn worker_runs(time: Duration) -> Content {
+    let line = format!("A worker runs again, after at least {} without one.", format_duration(time));
+    all_clear("A worker runs again", line)
+}
+
+/// Describes the end of an outage that `host` saw for `time`.
+pub(super) fn available(host: &str, time: Duration) -> Content {
+    let line = format!(
+        "The database works again on {host}. It was unavailable for at least {}.",
+        format_duration(time)
+    );
+    all_clear(&format!("Database available again on {host}"), line)
+}
+
+fn all_clear(title: &str, first_line: String) -> Content {
+    const COMMAND: &str = "apelora status";
+    let lines =
+        [first_line, "To check that the servers are protected, run:".to_owned(), format!("`{COMMAND}`")];
+    Content { commands: vec![COMMAND.to_owned()], ..Content::new(Topic::DatabaseAvailable, title, lines) }
 }

@@ -51,7 +51,7 @@ fn a_reason_stays_on_its_line() {
 fn a_change_of_health_is_announced_and_its_flapping_is_not() {
     let with_health = |health: Option<Health>| {
         let mut status = protected();
-        status.servers[1].health = health.map(OpenEnum::Known);
+        status.servers[1].health = health;
         status
     };
     let mut rig = Rig::new();

@@ -29,7 +29,7 @@ pub(super) enum Urgency {
 impl Urgency {
     /// Returns the urgency of a finding, or `None` if it is only a note.
     pub(super) fn of(finding: &Finding) -> Option<Self> {
-        match (finding.level.known().unwrap_or(Level::Unknown), finding.needs_person) {
+        match (finding.level, finding.needs_person) {
             (Level::Protected, _) => None,
             (Level::AtRisk | Level::Unknown, false) => Some(Self::Passing),
             (Level::AtRisk, true) => Some(Self::NeedsPerson),

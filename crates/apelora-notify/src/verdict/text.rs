@@ -44,7 +44,7 @@ pub(super) fn describe(
 
     let state = match worst {
         None => "All clear",
-        Some(Urgency::Passing) if status.level() == Level::Unknown => "Status unknown",
+        Some(Urgency::Passing) if status.level == Level::Unknown => "Status unknown",
         Some(Urgency::Passing) => "At risk for now",
         Some(Urgency::NeedsPerson) if !status.has_cluster() => STILL_TO_DO,
         Some(Urgency::NeedsPerson) => UNTIL_YOU_ACT,

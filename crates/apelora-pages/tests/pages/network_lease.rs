@@ -1,6 +1,7 @@
 //! Pages of a cluster with the network lease.
 
-use apelora_api::{MemberDetail, NetworkLease, OpenEnum};
+use apelora_api::{MemberDetail, NetworkLease};
+use apelora_fencing::ProofKind;
 use serde_json::json;
 
 use crate::samples::{
@@ -17,7 +18,7 @@ fn lease(valve: Option<&str>, unarmed: Option<&str>, is_released: bool) -> Optio
 fn render(detail: &MemberDetail) -> String {
     let mut status = status(std::slice::from_ref(&detail.member), "protected", "", &[]);
     status.servers[0].network_lease.clone_from(&detail.member.network_lease);
-    status.servers[0].protected_by = vec!["cut-off".into()];
+    status.servers[0].protected_by = vec![ProofKind::CutOff];
     render_server(&viewer(), &status, detail, &[], &all_permissions())
 }
 
@@ -45,11 +46,11 @@ fn a_bar_is_not_shown_as_a_power_off() {
     let mut detail = failed_server();
     detail.member.network_lease = lease(None, Some("barred"), false);
     (detail.member.proof.as_mut().unwrap().kind, detail.proofs[0].kind) =
-        ("cut-off".into(), "cut-off".into());
+        (ProofKind::CutOff, ProofKind::CutOff);
     detail.records.truncate(1);
     let record = &mut detail.records[0];
     (record.provider, record.target) = ("network-lease".into(), "boot 4".to_owned());
-    (record.reason, record.evidence) = (Some(OpenEnum::from("cut_off").into()), None);
+    (record.reason, record.evidence) = (Some(apelora_api::Reason::of("cut_off")), None);
     let page = render(&detail);
     save_and_check("cut-off.html", &page);
     for text in ["s3 is fenced.", "Its boot was barred", "Its network lease ended", "fenced", ">Barred<"] {

@@ -1,7 +1,9 @@
 //! What the pages promise and advise during a failure. The nights of `power_rules/advice.rs` do what they say.
 
-use apelora_api::{Capacity, MemberDetail, NetworkLease, OpenEnum, Status};
+use apelora_api::{Capacity, MemberDetail, NetworkLease, Status};
 use apelora_fencing::ReasonCode;
+use apelora_fencing::restart_plan::Health;
+use apelora_fencing::stored_rows::RecordStatus;
 use apelora_pages::{capacity, failures, servers};
 use apelora_status::text::ReasonText as _;
 use serde_json::json;
@@ -16,7 +18,7 @@ fn sample(state: &str) -> (Status, MemberDetail) {
     let detail = MemberDetail { member: member("s2", state, "why"), ..recorded("member.json") };
     let mut status =
         status(std::slice::from_ref(&detail.member), "down", "", &[finding(state, "down", false, "s2")]);
-    status.servers[0].health = Some("ok".into());
+    status.servers[0].health = Some(Health::Ok);
     (status, detail)
 }
 
@@ -71,7 +73,7 @@ fn the_page_of_a_dead_bmc_says_the_same_during_a_retry() {
     let reason = ReasonCode::BmcUnreachable;
     (detail.member.condition.reason, detail.member.power) = (Some(reason.to_string()), None);
     let check = detail.member.check.as_mut().unwrap();
-    (check.good, check.reason) = (false, Some(OpenEnum::Known(reason).into()));
+    (check.good, check.reason) = (false, Some(apelora_api::Reason::of(reason.as_str())));
     detail.records.truncate(1);
     (detail.records[0].incarnation, detail.records[0].reason) = (3, check.reason.clone());
     detail.first_attempt_at = Some("2026-12-17T06:01:02Z".to_owned());
@@ -82,7 +84,7 @@ fn the_page_of_a_dead_bmc_says_the_same_during_a_retry() {
     assert_lacks(&page, &["storage lease", ">OK<", "was OK", "not read yet"]);
 
     let mut retry = detail.records[0].clone();
-    (retry.status, retry.reason, retry.final_at) = ("intent".into(), None, None);
+    (retry.status, retry.reason, retry.final_at) = (RecordStatus::Intent, None, None);
     retry.intent_at = "2026-12-17T06:08:00Z".to_owned();
     detail.records.insert(0, retry);
     assert_eq!(above_records(&detail), page);

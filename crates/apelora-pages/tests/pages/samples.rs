@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use apelora_api::{
-    Instances, MaintenanceEntry, Member, MemberDetail, Members, NodeEntry, NodeEntryPage, OpenEnum,
-    PastState, Status,
+    Instances, MaintenanceEntry, Member, MemberDetail, Members, NodeEntry, NodeEntryPage, PastState, Status,
 };
+use apelora_fencing::stored_rows::RecordStatus;
 use apelora_pages::{
     HoldFilter, HoldPermissions, HoldSelection, HoldsPage, ICON, ReleasePage, SCRIPT, STYLE, Section,
     ServerPage, ServerPermissions, ServersPage, TimelineSpan, Viewer, holds, release, server,
@@ -118,8 +118,8 @@ pub(crate) fn failed_server() -> MemberDetail {
     }]));
     let record = detail.records.first_mut().unwrap();
     record.incarnation = 3;
-    record.status = "fenced".into();
-    record.reason = Some(OpenEnum::from("powered_off").into());
+    record.status = RecordStatus::Fenced;
+    record.reason = Some(apelora_api::Reason::of("powered_off"));
     record.sent = Some(true);
     record.hardware_uuid = Some("88195826-02ab-4a39-8c71-d1e0c2f635fa".to_owned());
     record.offline_for_secs = 30.0;

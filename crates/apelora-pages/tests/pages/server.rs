@@ -1,6 +1,8 @@
 //! The page of one server.
 
 use apelora_api::{AuditTrail, Member, MemberDetail};
+use apelora_fencing::ReasonCode;
+use apelora_fencing::restart_plan::Health;
 use apelora_pages::{AuditFilter, ServerPermissions, ServersPage, audit, failures, servers};
 use serde_json::json;
 
@@ -33,11 +35,11 @@ fn bad_health_offers_a_hold() {
     let detail = MemberDetail { member: member("s1", "healthy", "healthy"), ..recorded("member.json") };
     let mut status = status(std::slice::from_ref(&detail.member), "protected", "", &[]);
     let offer = "value=\"The BMC of s1 reports the health Critical\"";
-    status.servers[0].health = Some("ok".into());
+    status.servers[0].health = Some(Health::Ok);
     let page = render_server(&viewer(), &status, &detail, &[], &all_permissions());
     assert!(page.contains(">OK<") && !page.contains("hardware_failure"), "{page}");
 
-    status.servers[0].health = Some("critical".into());
+    status.servers[0].health = Some(Health::Critical);
     let page = render_server(&viewer(), &status, &detail, &[], &all_permissions());
     save_and_check("critical-server.html", &page);
     assert_shows(&page, &["<h1>s1 is online and protected.</h1>", offer, "value=\"hardware_failure\""]);
@@ -62,7 +64,7 @@ fn a_locked_server_that_reboots_is_planned_work() {
         !server_page(&viewer(), &older, &all_permissions()).contains("ticket"),
         "an older leader has no brief form"
     );
-    locked.condition.brief = Some("offline for 48 s".to_owned());
+    locked.condition.brief = "offline for 48 s".to_owned();
     locked.power_locks[0].reason = Some(reason.to_owned());
     locked.power_locks[0].asserted_by = "noauth".to_owned();
     let members = cluster(vec![locked.clone()]);
@@ -109,7 +111,7 @@ fn the_page_of_a_server_says_why_it_is_not_switched_off() {
     );
     let minority = detail.guards.iter_mut().find(|guard| guard.guard.as_str() == "minority").unwrap();
     minority.holds = false;
-    minority.reason = Some("not_minority".into());
+    minority.reason = Some(ReasonCode::NotMinority);
     minority.sentence =
         "Half or more of the members are Offline (2 of 4 members count as Offline).".to_owned();
     minority.remedy = Some("Check the network, then confirm manually what is off.".to_owned());

@@ -5,7 +5,7 @@
 //! #apelora-role operator ada
 //! ```
 //!
-//! A role is a comment, so that Ironic, `htpasswd` and older servers can use the same file. If a user has
+//! A role is a comment, so that Ironic and `htpasswd` can use the same file. If a user has
 //! several lines with a hash, the first one counts, as in Ironic. Source: tests/data/policy/README.md section 4.
 
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 //!
 //! Source: tests/data/ironic/README.md section 4; docs/maintenance.md, *Entries*.
 
-use apelora_api::{Link, MaintenanceEntries, MaintenanceEntry, OpenEnum};
+use apelora_api::{Link, MaintenanceEntries, MaintenanceEntry};
 use apelora_maintenance::entry_types::{LEGAL_HOLD, SCHEDULED_WINDOW};
 use apelora_maintenance::{NewEntry, Operation, json};
 use http::StatusCode;
@@ -157,7 +157,7 @@ pub(crate) fn entry_to_response(
         uuid: entry.uuid.to_string(),
         entry_type: entry.entry_type,
         reason: entry.reason,
-        scope: OpenEnum::Known(entry.scope),
+        scope: entry.scope,
         asserted_by: asserter(entry.asserted_by),
         asserted_by_project: asserter(entry.asserted_by_project),
         asserted_at: json::format_iso(entry.asserted_at),

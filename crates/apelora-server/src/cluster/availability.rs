@@ -1,6 +1,6 @@
 //! The downtime of servers and instances: `GET /apelora/v1/availability`.
 
-use apelora_api::{Availability, OpenEnum, PERIOD_DAYS};
+use apelora_api::{Availability, PERIOD_DAYS};
 use apelora_incidents::{AvailabilityInput, Spans, YEAR_SECS};
 use apelora_status::condition::MemberState;
 use apelora_status::document::MemberStatus;
@@ -79,7 +79,7 @@ fn to_csv(all: &Availability, days: Option<u16>) -> String {
                 &downtime.outages.to_string(),
                 &downtime.unplanned_secs.to_string(),
                 &downtime.planned_secs.to_string(),
-                one.still.as_ref().map_or("", OpenEnum::as_str),
+                one.still.map_or("", Into::into),
                 &period.watched_secs.to_string(),
                 &period.not_watched_secs.to_string(),
                 &period.unknown_secs.to_string(),
@@ -101,8 +101,7 @@ async fn read(call: &AllowedRequest) -> Result<Availability, ApiError> {
     each_outage(&call.app, tracker.open, None, year_ago, |outage| outages.add(outage)).await?;
     let snapshot = call.app.snapshot().await?;
     let listed = snapshot.cluster.report().into_iter().flat_map(|report| &report.members);
-    let is_member =
-        |it: &&MemberStatus| it.condition.as_ref().is_none_or(|it| it.state != MemberState::NotAMember);
+    let is_member = |it: &&MemberStatus| it.condition.state != MemberState::NotAMember;
     let members: Vec<_> = listed.filter(is_member).map(|status| status.member.as_str()).collect();
     let inventory = store.inventory().await.map_err(store_error)?;
     let instances: Vec<_> = inventory.iter().map(|it| (&*it.instance.project, &*it.instance.name)).collect();

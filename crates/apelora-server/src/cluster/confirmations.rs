@@ -7,7 +7,7 @@
 //! * Its entry in the BMC map is correct again.
 
 use apelora_api::{
-    BootEnded, ConfirmOff, ConfirmedOff, Dismiss, Dismissed, EndBoot, OpenEnum, RestoreReport, ShutdownLock,
+    BootEnded, ConfirmOff, ConfirmedOff, Dismiss, Dismissed, EndBoot, RestoreReport, ShutdownLock,
     TakeShutdownLock, TrustAgain, Trusted,
 };
 use apelora_fencing::ReasonCode;
@@ -84,7 +84,7 @@ pub(super) async fn confirm_off(
     Ok(Json(ConfirmedOff {
         member: confirmation.member.to_string(),
         incarnation: incarnation.0,
-        proof: OpenEnum::Known(ProofKind::Person),
+        proof: ProofKind::Person,
         warnings,
     }))
 }

@@ -1,6 +1,6 @@
 //! Handlers that list fence records (`GET /apelora/v1/fence/records`) and show one record or its input.
 
-use apelora_api::{Evidence, FenceRecord, FenceRecords, OpenEnum, Reason, RecordWorld};
+use apelora_api::{Evidence, FenceRecord, FenceRecords, Reason, RecordWorld};
 use apelora_fencing::ids::RecordId;
 use apelora_maintenance::json::format_iso;
 use apelora_store::{EvidenceRow, FenceRecord as Row, RecordQuery};
@@ -25,8 +25,8 @@ pub(super) fn to_response(row: Row, evidence: Option<Vec<EvidenceRow>>) -> Fence
         member: row.member.to_string(),
         incarnation: row.incarnation.0,
         hardware_uuid: row.hardware_uuid,
-        status: OpenEnum::Known(row.status),
-        reason: row.reason.map(Reason::from),
+        status: row.status,
+        reason: row.reason.as_deref().map(Reason::of),
         sent: row.sent,
         provider: row.provider,
         target: row.target,
@@ -59,8 +59,7 @@ fn evidence_to_response(row: EvidenceRow) -> Evidence {
         at: format_iso(row.at),
         offset_secs: secs(row.offset),
         kind: row.kind,
-        reason: Some(Reason::from(OpenEnum::from(row.outcome.as_str())))
-            .filter(|reason| reason.sentence.is_some()),
+        reason: Some(Reason::of(&row.outcome)).filter(|reason| reason.sentence.is_some()),
         outcome: row.outcome,
         detail: row.detail,
     }

@@ -5,8 +5,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use apelora_api::{
     BmcMapStatus, Check, Explanation, GuardOutcome, Instance, InstanceCounts, MapEntry, Member, MemberDetail,
-    MemberVerdict, Members, OpenEnum, OpenFenceRecord, PowerLock, Proof, Reason, Recovery, ReportedPower,
-    Status, StoredProof,
+    MemberVerdict, Members, OpenFenceRecord, PowerLock, Proof, Reason, Recovery, ReportedPower, Status,
+    StoredProof,
 };
 use apelora_fencing::ids::MemberName;
 use apelora_maintenance::json::format_iso;
@@ -56,8 +56,7 @@ impl App {
         status.headline.hash(&mut hasher);
         status.findings.iter().for_each(|finding| finding.sentence.hash(&mut hasher));
         for lease in status.servers.iter().filter_map(|server| server.network_lease.as_ref()) {
-            (&lease.clause, lease.valve.as_ref().map(ToString::to_string), lease.is_released, &lease.unheard)
-                .hash(&mut hasher);
+            (&lease.clause, lease.valve, lease.is_released, &lease.unheard).hash(&mut hasher);
         }
         for name in snapshot.cluster.member_names() {
             let condition = condition::for_member(&snapshot.cluster, name);
@@ -109,7 +108,7 @@ pub(super) async fn explain(
         judged: last_verdict(&snapshot, &name),
         guards: guards(&snapshot, &name),
         network_lease: snapshot.cluster.network_lease(&name),
-        world: snapshot.cluster.world(),
+        world: snapshot.cluster.world().map(|world| serde_json::json!(world)),
     }))
 }
 
@@ -162,7 +161,7 @@ fn member(snapshot: &ClusterSnapshot, status: &Status, name: &MemberName) -> Mem
         }),
         in_progress: snapshot
             .open_record(name)
-            .map(|open| OpenFenceRecord { id: open.id.0.to_string(), status: OpenEnum::Known(open.status) }),
+            .map(|open| OpenFenceRecord { id: open.id.0.to_string(), status: open.status }),
         provider: snapshot.cluster.map_entry(name).map(|entry| entry.provider.clone()),
         check: check(snapshot, verdict),
         power: power(snapshot, verdict),
@@ -202,7 +201,7 @@ fn check(snapshot: &ClusterSnapshot, verdict: Option<&MemberStatus>) -> Option<C
     Some(Check {
         age_secs: secs(snapshot.cluster.current_age(check.age_ms)?),
         good: check.reason.is_none(),
-        reason: check.reason.clone().map(Reason::from),
+        reason: check.reason.map(|reason| Reason::of(reason.as_str())),
         detail: check.detail.clone(),
     })
 }
@@ -218,9 +217,9 @@ fn power(snapshot: &ClusterSnapshot, verdict: Option<&MemberStatus>) -> Option<R
 fn counts(verdict: Option<&MemberStatus>) -> InstanceCounts {
     let mut counts = InstanceCounts::default();
     for instance in verdict.iter().flat_map(|verdict| &verdict.instances) {
-        match instance.plan.known() {
-            Some(PlanKind::Restart) => counts.restart += 1,
-            Some(PlanKind::Move) => counts.moved += 1,
+        match instance.plan {
+            PlanKind::Restart => counts.restart += 1,
+            PlanKind::Move => counts.moved += 1,
             _ => counts.stay += 1,
         }
     }
@@ -280,12 +279,10 @@ async fn member_detail(
         Some(_) => None,
         None => Some(binding_remedy(store, name, &own).await?),
     };
-    let former_node_uuid = own.former_node.map(|node| node.uuid);
     Ok(MemberDetail {
         leader: snapshot.cluster.leader(),
         member: member(snapshot, &snapshot.status(), name),
-        node_uuid: node_uuid(snapshot, name).or_else(|| former_node_uuid.clone()),
-        former_node_uuid,
+        node_uuid: node_uuid(snapshot, name),
         hardware_uuid: snapshot.node(name).and_then(|node| node.hardware_uuid.clone()),
         named_node_uuid: snapshot.node(name).and_then(|node| node.mapped_uuid.clone()),
         node_remedy,
@@ -349,7 +346,7 @@ fn instances(
         let row = &stored.row;
         let recovery = Recovery {
             incarnation: row.incarnation.0,
-            step: OpenEnum::Known(row.step),
+            step: row.step,
             attempts: row.attempts,
             target: row.target.as_ref().map(ToString::to_string),
             detail: row.detail.describe(),

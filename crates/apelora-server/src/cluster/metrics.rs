@@ -163,8 +163,8 @@ impl ClusterGauges {
         let to_i64 = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         let status = snapshot.status();
         self.exists.set(status.has_cluster().into());
-        self.verdict.set(status.level().exit_code().into());
-        let mut worst = status.findings.iter().filter(|finding| finding.level == status.level());
+        self.verdict.set(status.level.exit_code().into());
+        let mut worst = status.findings.iter().filter(|finding| finding.level == status.level);
         self.needs_person.set(worst.any(|finding| finding.needs_person).into());
         self.servers.set(to_i64(status.servers.len()));
         self.protected.set(to_i64(status.protected));

@@ -98,7 +98,6 @@ impl ClusterSnapshot {
             .node
             .as_ref()
             .map(|node| node.name.as_deref().filter(|own| *own == name.as_str()).unwrap_or(&node.uuid));
-        server.former_node = node.former_node.as_ref().map(|node| node.uuid.as_str());
         server.is_in_maintenance = node.in_maintenance;
     }
 }

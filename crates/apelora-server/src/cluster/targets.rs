@@ -141,7 +141,7 @@ fn unused_target(settings: TargetSettings) -> Target {
     Target {
         name,
         only_needs_person: !everything && kind != TargetKind::Heartbeat.as_str(),
-        kind: kind.into(),
+        kind,
         host,
         waiting: 0,
         delivered_at: None,

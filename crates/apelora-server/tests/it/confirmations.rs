@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
+use apelora_fencing::proof::PowerState;
 use apelora_fencing::stored_rows::BootSign;
 use apelora_fencing::write::{CheckFinding, ObservedMember, OnlineDetails, Write};
 use apelora_status::document::PowerStatus;
@@ -110,7 +111,7 @@ on_every_engine!(
         let path = format!("{MEMBERS}/s2/confirm-off");
         let mut told = report(&ONE_OFFLINE);
         for member in &mut told.members {
-            member.power = Some(PowerStatus { age_ms: 4_000, state: "On".into() });
+            member.power = Some(PowerStatus { age_ms: 4_000, state: PowerState::On });
         }
         worker.publish(&told).await;
         assert_eq!(find_member(&lab.get(MEMBERS).await, "s2")["power"]["state"], "On", "{engine}");
@@ -151,7 +152,7 @@ async fn a_bmc_that_reads_off_or_cannot_be_read_contradicts_nobody() {
         let lab = Lab::sqlite().await;
         let worker = seed_cluster(&lab).await;
         let mut told = report(&ONE_OFFLINE);
-        told.members[1].power = power.map(|state| PowerStatus { age_ms: 0, state: state.into() });
+        told.members[1].power = power.map(|state| PowerStatus { age_ms: 0, state: state.parse().unwrap() });
         worker.publish(&told).await;
         lab.call("POST", &format!("{MEMBERS}/s2/confirm-off"), Some(confirm(1))).await.expect(200);
     }

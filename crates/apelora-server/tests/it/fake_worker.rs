@@ -16,6 +16,8 @@ use apelora_fencing::write::{
 };
 use apelora_fencing::{BootTime, Clock, Limits, MemberName, World, Write, decide};
 use apelora_status::condition::{Condition, MemberState};
+use apelora_status::document::PlanKind;
+use apelora_status::document::ValueSource;
 use apelora_status::document::{
     CheckStatus, GuardStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus,
     PassStatus, SettingStatus, StatusDocument,
@@ -230,7 +232,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
             needs_person: false,
             project: "default".to_owned(),
             name: format!("vm-of-{}", member.member),
-            plan: "restart".into(),
+            plan: PlanKind::Restart,
             target: Some("s3".into()),
             step: None,
             sentence: "It restarts on s3.".to_owned(),
@@ -242,16 +244,17 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
             is_exempt: false,
             waits_because: None,
         }];
-        member.condition = Some(condition(facts, decision.verdict(&member.member).unwrap()));
+        member.condition = condition(facts, decision.verdict(&member.member).unwrap());
     }
     let entry = |(name, _): &(&str, &str)| MappedStatus {
         member: MemberName::from(*name),
-        provider: "redfish".into(),
+        provider: Provider::Redfish,
         target: format!("https://{name}.bmc"),
         uuid: Some("5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27".to_owned()),
         secrets: vec!["APELORA_BMC_SECRET_X".to_owned()],
     };
     StatusDocument {
+        version: apelora_status::VERSION.to_owned(),
         lease_problems: Vec::new(),
         roster_problem: None,
         layout: Default::default(),
@@ -280,7 +283,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
         settings: vec![SettingStatus {
             name: "APELORA_BMC_FENCE_AFTER_SECS".to_owned(),
             value: "30".to_owned(),
-            source: "default".into(),
+            source: ValueSource::Default,
         }],
     }
 }

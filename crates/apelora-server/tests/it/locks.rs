@@ -161,7 +161,7 @@ async fn a_locked_member_says_for_whom_and_until_when() {
     worker.fail_members(&["s2"]).await;
     for needs_person in [false, true] {
         let mut status = report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")]);
-        let condition = status.members[1].condition.as_mut().unwrap();
+        let condition = &mut status.members[1].condition;
         (condition.state, condition.needs_person) =
             (apelora_status::condition::MemberState::Locked, needs_person);
         worker.publish(&status).await;

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use apelora_fencing::guard::Guard;
 use apelora_fencing::write::{ObservedMember, OnlineDetails};
 use apelora_fencing::{HolderId, Limits, ReasonCode, World, decide};
 use apelora_status::condition::MemberState;
+use apelora_status::document::ValueSource;
 use apelora_status::document::{GuardStatus, MapCondition, StatusDocument};
 use apelora_status::text::{Describe as _, ReasonText as _};
 use apelora_status::worker_report::WorkerReport;
@@ -297,15 +299,13 @@ async fn every_reason_has_its_sentence_and_its_remedy() {
     for (reason, member) in ReasonCode::ALL.iter().zip(&mut told.members) {
         member.guards = vec![GuardStatus {
             values: None,
-            guard: "any".into(),
-            reason: Some(reason.as_str().into()),
+            guard: Guard::Proof,
+            reason: Some(*reason),
             sentence: reason.sentence().to_owned(),
             remedy: Some(reason.remedy().to_owned()),
         }];
-        member.check.as_mut().unwrap().reason = Some(reason.as_str().into());
+        member.check.as_mut().unwrap().reason = Some(*reason);
     }
-    // A newer worker may report a reason code that this server does not know.
-    told.members[0].check.as_mut().unwrap().reason = Some("of_tomorrow".into());
     worker.publish(&told).await;
     for (reason, name) in ReasonCode::ALL.iter().zip(&names) {
         let explained = lab.get(&format!("{MEMBERS}/{name}/explain")).await;
@@ -319,33 +319,24 @@ async fn every_reason_has_its_sentence_and_its_remedy() {
     }
     for member in lab.get(MEMBERS).await["members"].as_array().unwrap() {
         let reason = &member["check"]["reason"];
-        match reason["code"].as_str().unwrap().parse::<ReasonCode>() {
-            Ok(known) => assert_eq!(
-                (&reason["sentence"], &reason["remedy"]),
-                (&json!(known.sentence()), &json!(known.remedy()))
-            ),
-            Err(_) => assert_eq!(*reason, json!({"code": "of_tomorrow", "sentence": null, "remedy": null})),
-        }
+        let known: ReasonCode = reason["code"].as_str().unwrap().parse().unwrap();
+        assert_eq!(
+            (&reason["sentence"], &reason["remedy"]),
+            (&json!(known.sentence()), &json!(known.remedy()))
+        );
     }
 }
 
 #[tokio::test]
-async fn a_report_of_another_version_is_read_as_far_as_it_goes() {
+async fn a_report_of_another_version_is_not_current() {
     let lab = Lab::sqlite().await;
     let worker = FakeWorker::start(&lab.store).await;
-    let mut text = serde_json::to_value(report(&ONE_OFFLINE)).unwrap();
-    text["of_tomorrow"] = json!({"a": 1});
-    text["pass"]["world"]["of_tomorrow"] = json!(true);
-    worker.publish_text(&text.to_string()).await;
-    let list = lab.get(MEMBERS).await;
-    assert_eq!(find_member(&list, "s2")["status"], "Offline", "{list}");
-    assert_eq!(lab.get(&format!("{MEMBERS}/s2/explain")).await["world"]["of_tomorrow"], true);
-    // An unparsable report is shown as a problem, and no values are guessed.
-    for broken in ["{}", "not JSON", "[]"] {
-        worker.publish_text(broken).await;
+    let other = StatusDocument { version: "0.0.1".to_owned(), ..report(&ONE_OFFLINE) };
+    for text in [&serde_json::to_string(&other).unwrap(), "{}", "not JSON", "[]"] {
+        worker.publish_text(text).await;
         let list = lab.get(MEMBERS).await;
         assert_eq!((&list["leader"]["current"], &list["map"]), (&json!(false), &Value::Null), "{list}");
-        assert!(list["leader"]["sentence"].as_str().unwrap().contains("cannot be read"), "{list}");
+        assert!(list["leader"]["sentence"].as_str().unwrap().contains("has not reported yet"), "{list}");
         lab.get("/apelora/v1/settings").await;
         client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200);
     }
@@ -356,9 +347,9 @@ async fn what_waits_for_a_person_is_counted() {
     let lab = Lab::sqlite().await;
     let worker = seed_cluster(&lab).await;
     let mut told = report(&ONE_OFFLINE);
-    let waits = told.members[1].condition.as_mut().unwrap();
+    let waits = &mut told.members[1].condition;
     (waits.state, waits.needs_person) = (MemberState::RestartingElsewhere, true);
-    told.members[0].guards[0].reason = Some("hardware_mismatch".into());
+    told.members[0].guards[0].reason = Some(ReasonCode::HardwareMismatch);
     for (told, count) in [(report(&ONE_OFFLINE), 0), (told, 1)] {
         worker.publish(&told).await;
         let metrics = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
@@ -425,7 +416,7 @@ async fn settings_are_shown_with_their_source_and_without_secrets() {
         config.settings = vec![apelora_status::document::SettingStatus {
             name: "APELORA_LISTEN".to_owned(),
             value: "127.0.0.1:0".to_owned(),
-            source: "flag".into(),
+            source: ValueSource::Flag,
         }];
     };
     let lab = Lab::configured(&mut set).await;

@@ -2,6 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
+use apelora_fencing::proof::PowerState;
+use apelora_fencing::restart_plan::Health;
 use apelora_fencing::stored_rows::{BootSign, DoubleRun};
 use apelora_fencing::write::{CheckFinding, ObservedMember, OnlineDetails, Write};
 use apelora_server::{SimulatedServer, Simulation};
@@ -227,8 +229,8 @@ async fn a_person_confirms_a_server_off() {
     worker.observe(&["s2"], &ObservedMember::Away(None)).await;
     let mut told = report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")]);
     let member = &mut told.members[1];
-    member.power = Some(PowerStatus { age_ms: 4_000, state: "On".into() });
-    let condition = member.condition.as_mut().unwrap();
+    member.power = Some(PowerStatus { age_ms: 4_000, state: PowerState::On });
+    let condition = &mut member.condition;
     condition.state = MemberState::NotProvenOff;
     condition.needs_person = true;
     condition.will_be_switched_off = false;
@@ -283,7 +285,7 @@ async fn a_person_trusts_a_bmc_and_ends_a_boot() {
     worker.observe(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;
     worker.observe(&["s2"], &ObservedMember::Away(None)).await;
     let mut told = report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")]);
-    told.members[1].condition.as_mut().unwrap().state = MemberState::Booting;
+    told.members[1].condition.state = MemberState::Booting;
     worker.publish(&told).await;
     worker.record_check("s1", CheckFinding::Contradiction).await;
     let trust = [("action", "trust"), ("reason", "cables were swapped")];
@@ -393,7 +395,7 @@ async fn a_person_holds_a_server_whose_bmc_reports_bad_health() {
     worker.observe(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;
     lab.bind("s1", &node).await;
     let mut report = report(&[("s1", "Online"), ("s2", "Online"), ("s3", "Online")]);
-    report.members[0].health = Some("critical".into());
+    report.members[0].health = Some(Health::Critical);
     worker.publish(&report).await;
     let (path, reason) = ("/ui/servers/s1", "The BMC of s1 reports the health Critical");
     assert_contains(&open(&lab, path).await, &[&format!("value=\"{reason}\"")]);

@@ -121,7 +121,6 @@ impl Cause {
     pub(crate) fn summary(&self) -> String {
         let text = match self {
             Self::Away(text) => *text,
-            Self::OtherVersion => "the leading worker has another version",
             Self::LeaderChanges => "the workers are choosing a leader",
             Self::Refused(ReasonCode::NotMinority) => {
                 "half or more of the servers would be offline after its \
@@ -200,7 +199,6 @@ impl Cause {
     fn kind(&self) -> Option<FindingKind> {
         let code = match self {
             Self::Away(_) | Self::UnmanagedNic(_) => return None,
-            Self::OtherVersion => Code::OtherVersion,
             Self::LeaderChanges => Code::LeaderChanges,
             Self::Refused(reason) => return Some(FindingKind::refusal(*reason)),
             Self::Doubt(Doubt::NotCheckedYet) => Code::NotCheckedYet,
@@ -278,7 +276,6 @@ impl Cause {
                 Some(format!("apelora member move-back {}", shell_quote(member))),
             ),
             Self::AllImmovable(_) => person(usual, Some("apelora instance list".into())),
-            Self::OtherVersion => person(usual, Some("apelora version".into())),
             Self::Unarmed { why, remedy, has_bmc, .. } => {
                 unarmed_remedy(*why, remedy.as_deref(), *has_bmc, context)
             }

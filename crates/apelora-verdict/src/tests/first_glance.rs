@@ -1,5 +1,6 @@
 //! Tests the short title, the instances that are away, the suggested commands, and the capacity.
 
+use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::{Capacity, FreeMemory, Instance, MemberCapacity, Scheduler};
 use apelora_status::document::AwayInstances;
 
@@ -11,9 +12,9 @@ const GIB: u64 = 1 << 30;
 fn the_title_is_a_complete_summary_and_names_no_instance() {
     let mut cluster = Cluster::new();
     assert_eq!(cluster.verdict().title(), "4 of 4 servers are protected. No action required.");
-    let moved = InstanceStatus { step: Some("done".into()), ..instance("db", "s4") };
+    let moved = InstanceStatus { step: Some(RestartStep::Done), ..instance("db", "s4") };
     let down = |name| InstanceStatus {
-        activity: Some("down".into()),
+        activity: Some(Activity::Down),
         needs_person: true,
         ..staying(name, "s3", "local_storage")
     };
@@ -40,7 +41,7 @@ fn instances_that_are_away_are_a_note_for_a_week() {
         cluster.member("s3").status.away =
             Some(AwayInstances { names: vec!["db".to_owned()], staying: Vec::new(), is_recent });
         let status = cluster.verdict();
-        assert_eq!((status.level(), &status.servers[2].away), (Level::Protected, &vec!["db".to_owned()]));
+        assert_eq!((status.level, &status.servers[2].away), (Level::Protected, &vec!["db".to_owned()]));
         let command = status.findings.first().and_then(|note| note.command.as_deref());
         assert_eq!(command, is_recent.then_some("apelora member move-back s3"));
     }
@@ -71,7 +72,7 @@ fn a_long_headline_opens_with_the_title_and_calls_once() {
     let s3 = cluster.fail("s3", MemberState::ProvenOff, true);
     s3.proof = Some(ProofKind::CutOff);
     s3.status.instances =
-        vec![InstanceStatus { activity: Some("down".into()), ..staying("cache", "s3", "local_storage") }];
+        vec![InstanceStatus { activity: Some(Activity::Down), ..staying("cache", "s3", "local_storage") }];
     let title = "s3 is fenced (network lease): it may still have power, and reboots after it reaches the other \
                  servers. 1 instance is down. Action required.";
     let details = "cache is down until s3 is back. No other server is protected.";
@@ -86,14 +87,12 @@ fn a_suggested_command_quotes_a_name_that_a_shell_cannot_read() {
         found.and_then(|it| it.command).unwrap_or_default()
     };
     let mut cluster = Cluster::new();
-    cluster.members[3] = Member { has_node: false, former_node: Some("1111"), ..member(name) };
+    cluster.members[3] = Member { has_node: false, ..member(name) };
     cluster.workers[0].bmcs = ["s1", "s2", "s3", name].map(Into::into).into();
     cluster.member(name).status.away =
         Some(AwayInstances { names: vec!["db".to_owned()], staying: Vec::new(), is_recent: true });
     assert_eq!(command(&cluster, "instances_away"), "apelora member move-back 's4(old)'");
-    for code in ["no_node", "former_node"] {
-        assert_eq!(command(&cluster, code), "apelora member show 's4(old)'", "{code}");
-    }
+    assert_eq!(command(&cluster, "no_node"), "apelora member show 's4(old)'");
     cluster.fail(name, MemberState::ProvenOff, true);
     assert_eq!(command(&cluster, MemberState::ProvenOff.as_str()), "apelora member show 's4(old)'");
 }

@@ -134,7 +134,7 @@ fn reports_that_an_outage_has_interrupted_need_a_person_only_if_they_stay_away()
         fault(&mut cluster);
         let status = cluster.verdict();
         assert_eq!(
-            (status.level(), status.needs_person),
+            (status.level, status.needs_person),
             (Level::AtRisk, !is_after_gap),
             "{:?}",
             status.findings
@@ -162,7 +162,7 @@ fn galera_node_counts_only_once_its_host_reports() {
 fn differing_maps_need_a_token_if_a_host_shares_its_configuration() {
     let mut cluster = sharing(1);
     for (worker, digest) in cluster.workers.iter_mut().zip(["a", "a", "b"]) {
-        worker.bmc_entries = Some([("s1".into(), digest.to_owned())].into());
+        worker.bmc_entries = [("s1".into(), digest.to_owned())].into();
     }
     let findings = cluster.verdict().findings;
     let found = findings.iter().find(|finding| finding.code == "bmc_maps_differ").unwrap();

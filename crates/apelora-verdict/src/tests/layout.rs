@@ -1,6 +1,7 @@
 //! The cluster's own settings: unmanaged NICs, and services on one member.
 
 use apelora_status::document::AwayInstances;
+use apelora_status::document::PlanKind;
 use apelora_status::layout::{NicTie, Service};
 
 use super::*;
@@ -39,7 +40,7 @@ fn an_unmanaged_nic_is_a_risk_only_for_its_own_instance() {
         "web would not fail over, because Incus does not manage the NIC eth0 on br0. Every server has br0.",
         Some(ON_PROFILE),
     );
-    assert_eq!((cluster.verdict().level(), cluster.verdict().protected), (Level::AtRisk, 3));
+    assert_eq!((cluster.verdict().level, cluster.verdict().protected), (Level::AtRisk, 3));
     let listed = cluster.judge(None, instances).instances;
     let named = |name| listed.iter().find(|it| it.name == name).unwrap();
     assert!(
@@ -50,7 +51,7 @@ fn an_unmanaged_nic_is_a_risk_only_for_its_own_instance() {
 #[test]
 fn the_nic_of_an_instance_that_its_owner_has_stopped_is_no_risk() {
     let mut cluster = tied(|_| {});
-    cluster.member("s2").status.instances[1].activity = Some("stopped".into());
+    cluster.member("s2").status.instances[1].activity = Some(Activity::Stopped);
     assert!(cluster.findings().is_empty());
 }
 
@@ -103,7 +104,7 @@ fn the_holder_of_a_sole_service_is_not_protected_and_while_it_is_down_nobody_is(
         [(Service::OvnDatabase, "only_ovn_database"), (Service::LinstorController, "only_linstor_controller")]
     {
         let mut cluster = Cluster::new();
-        cluster.layout.sole_services.push((OpenEnum::Known(service), "s2".into()));
+        cluster.layout.sole_services.push((service, "s2".into()));
         assert_eq!(cluster.findings(), [format!("{code} s2")]);
         assert_eq!((cluster.verdict().protected, cluster.verdict().needs_person), (3, true));
         for (listed, state, is_lost) in [
@@ -125,11 +126,11 @@ fn the_headline_counts_only_the_running_instances_that_would_come_back() {
     let mut cluster = Cluster::new();
     cluster.members.iter_mut().for_each(|member| member.status.instances.clear());
     let stopped =
-        InstanceStatus { activity: Some("stopped".into()), ..staying("old", "s2", "local_storage") };
+        InstanceStatus { activity: Some(Activity::Stopped), ..staying("old", "s2", "local_storage") };
     cluster.member("s2").status.instances = vec![instance("db", "s2"), stopped];
     cluster.assert(0, false, "4 of 4 servers are protected. No action required.");
 
-    let left = InstanceStatus { plan: "move".into(), is_left_stopped: true, ..instance("batch", "s3") };
+    let left = InstanceStatus { plan: PlanKind::Move, is_left_stopped: true, ..instance("batch", "s3") };
     let exempt = |instance| InstanceStatus { is_exempt: true, ..instance };
     cluster.member("s3").status.instances =
         [left, staying("cache", "s3", "local_storage")].map(exempt).into();
@@ -148,7 +149,7 @@ fn the_headline_counts_only_the_running_instances_that_would_come_back() {
 #[test]
 fn a_server_is_unprotected_if_nothing_would_restart_unless_that_is_configured() {
     let exempt = |instance| InstanceStatus { is_exempt: true, ..instance };
-    let stopped = |instance| InstanceStatus { activity: Some("stopped".into()), ..instance };
+    let stopped = |instance| InstanceStatus { activity: Some(Activity::Stopped), ..instance };
     let proxy = || staying("proxy", "s2", "local_device");
     for (instances, findings) in [
         (vec![proxy()], &["all_immovable s2"][..]),

@@ -1,5 +1,6 @@
 //! The verdict on servers that are locked after a failure, or evacuated.
 
+use apelora_fencing::ReasonCode;
 use apelora_status::document::CheckStatus;
 use apelora_status::network_lease::NetworkLeaseStatus;
 
@@ -10,7 +11,7 @@ fn locked_after_failure(state: MemberState, down: Option<InstanceStatus>) -> Clu
     let mut cluster = Cluster::new();
     let s2 = cluster.fail("s2", state, false);
     (s2.has_failed, s2.is_locked) = (true, true);
-    s2.status.instances.extend(down.map(|it| InstanceStatus { activity: Some("down".into()), ..it }));
+    s2.status.instances.extend(down.map(|it| InstanceStatus { activity: Some(Activity::Down), ..it }));
     cluster
 }
 
@@ -61,7 +62,7 @@ fn instances_that_an_evacuation_has_stopped_are_named() {
 #[test]
 fn a_lock_and_its_end_count_before_the_leader_has_seen_them() {
     let mut cluster = locked_after_failure(MemberState::Silent, Some(instance("web", "s2")));
-    cluster.member("s2").status.condition.as_mut().unwrap().will_be_switched_off = true;
+    cluster.member("s2").status.condition.will_be_switched_off = true;
     cluster.assert(2, false, "s2 is offline and locked. web is down.");
     let s2 = cluster.member("s2");
     (s2.is_locked, s2.status.condition) = (false, condition(MemberState::Locked, false));
@@ -79,14 +80,14 @@ fn the_plan_of_a_locked_server_is_no_promise() {
 #[test]
 fn no_power_off_is_advised_through_a_dead_bmc() {
     let lease =
-        |valve: &str| NetworkLeaseStatus { last_valve: Some(valve.into()), ..NetworkLeaseStatus::default() };
+        |valve: &str| NetworkLeaseStatus { last_valve: Some(named(valve)), ..NetworkLeaseStatus::default() };
     for (lease, may_be_barred) in
         [(None, false), (Some(lease("released")), false), (Some(lease("open")), true)]
     {
         let mut cluster = locked_after_failure(MemberState::Locked, Some(instance("web", "s2")));
         let s2 = &mut cluster.member("s2").status;
         s2.check =
-            Some(CheckStatus { age_ms: 0, reason: Some("bmc_unreachable".into()), detail: String::new() });
+            Some(CheckStatus { age_ms: 0, reason: Some(ReasonCode::BmcUnreachable), detail: String::new() });
         s2.network_lease = lease;
         let text = cluster.verdict().findings.remove(0).sentence;
         assert!(text.contains("its BMC is unreachable") && text.contains("confirm-off s2"), "{text}");
@@ -98,8 +99,7 @@ fn no_power_off_is_advised_through_a_dead_bmc() {
 fn locked_server_that_boots_is_never_offered_a_power_off() {
     for (needs_person, code) in [(false, "booting"), (true, "locked_and_silent")] {
         let mut cluster = locked_after_failure(MemberState::Locked, Some(instance("web", "s2")));
-        let booting =
-            condition(MemberState::Locked, needs_person).map(|it| Condition { may_be_booting: true, ..it });
+        let booting = Condition { may_be_booting: true, ..condition(MemberState::Locked, needs_person) };
         cluster.member("s2").status.condition = booting;
         let status = cluster.judge(None, verdict);
         assert!(

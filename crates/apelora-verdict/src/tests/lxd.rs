@@ -1,6 +1,7 @@
 //! Tests the advice for a cluster of LXD.
 
 use apelora_status::document::AwayInstances;
+use apelora_status::forecast::Gap;
 
 use super::*;
 
@@ -12,7 +13,7 @@ fn lxd(product: Product) -> Cluster {
 fn commands_name_lxc_and_the_network_lease_is_not_offered() {
     for (product, command, offers_lease) in [(Product::Incus, "incus", true), (Product::Lxd, "lxc", false)] {
         let mut cluster = lxd(product);
-        cluster.member("s2").status.forecast.as_mut().unwrap().gaps.push("uptime".into());
+        cluster.member("s2").status.forecast.as_mut().unwrap().gaps.push(Gap::Uptime);
         cluster.refuse(&["s1"], "not_mapped");
         let [unmapped, uptime] = &cluster.verdict().findings[..] else { panic!("{:?}", cluster.findings()) };
         assert_eq!(unmapped.sentence.contains("network-lease"), offers_lease, "{}", unmapped.sentence);
@@ -24,7 +25,7 @@ fn commands_name_lxc_and_the_network_lease_is_not_offered() {
 fn the_limits_of_lxd_5_0_are_one_note_from_the_start() {
     let status = lxd(Product::OldLxd).verdict();
     let [note] = &status.findings[..] else { panic!("{:?}", status.findings) };
-    assert_eq!((status.level(), &*note.code, &note.command), (Level::Protected, "uptime_unreadable", &None));
+    assert_eq!((status.level, &*note.code, &note.command), (Level::Protected, "uptime_unreadable", &None));
     assert!(note.sentence.starts_with("LXD 5.0 reports no uptimes"));
 }
 

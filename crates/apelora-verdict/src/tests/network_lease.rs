@@ -1,6 +1,9 @@
 //! The verdict on clusters with the network lease.
 
 use apelora_api::Unarmed;
+use apelora_api::Valve;
+use apelora_fencing::ReasonCode;
+use apelora_fencing::network_lease::ValveGap;
 use apelora_status::layout::LocklessPool;
 use apelora_status::network_lease::NetworkLeaseStatus;
 use apelora_status::text::UnarmedText as _;
@@ -17,12 +20,12 @@ impl Cluster {
             let status = &mut cluster.member(name).status;
             let forecast = status.forecast.as_mut().unwrap();
             match with_bmc.contains(&name) {
-                true => forecast.proofs.push("power-off".into()),
-                false => forecast.refusals.push("not_mapped".into()),
+                true => forecast.proofs.push(ProofKind::PowerOff),
+                false => forecast.refusals.push(ReasonCode::NotMapped),
             }
-            forecast.proofs.push("cut-off".into());
+            forecast.proofs.push(ProofKind::CutOff);
             status.network_lease = Some(NetworkLeaseStatus {
-                valve: Some("open".into()),
+                valve: Some(Valve::Open),
                 clause: "it is armed".to_owned(),
                 ..NetworkLeaseStatus::default()
             });
@@ -40,7 +43,7 @@ impl Cluster {
             forecast.proofs.retain(|proof| *proof != ProofKind::CutOff);
         }
         let lease = self.lease(name);
-        (lease.valve, lease.unarmed) = (valve.map(Into::into), Some(OpenEnum::Known(why)));
+        (lease.valve, lease.unarmed) = (valve.map(named), Some(why));
         lease.clause = why.clause();
     }
 
@@ -104,7 +107,7 @@ fn rolled_back_disk_is_not_blamed_on_the_firewall() {
 #[test]
 fn nothing_new_is_said_while_the_lease_is_off() {
     let mut cluster = Cluster::new();
-    cluster.member("s1").status.forecast.as_mut().unwrap().proofs.push("power-off".into());
+    cluster.member("s1").status.forecast.as_mut().unwrap().proofs.push(ProofKind::PowerOff);
     cluster.assert(0, false, ALL_WELL);
     assert_eq!((cluster.findings().len(), cluster.protection("s1")), (0, None));
     assert_eq!(cluster.verdict().servers[0].protected_by, [ProofKind::PowerOff]);
@@ -201,7 +204,7 @@ fn an_instance_past_the_valve_needs_a_bmc() {
     let mut cluster = Cluster::armed(&["s2"]);
     for name in ["s2", "s3"] {
         let past =
-            InstanceStatus { valve_gap: Some("storage".into()), ..instance(&format!("db-{name}"), name) };
+            InstanceStatus { valve_gap: Some(ValveGap::Storage), ..instance(&format!("db-{name}"), name) };
         cluster.member(name).status.instances = vec![past, instance(&format!("web-{name}"), name)];
     }
     cluster.assert(1, true, "3 of 4 servers are protected. 3 of 4 running instances would restart after a failure. s2 depends on its BMC.");
@@ -221,7 +224,7 @@ fn storage_that_is_not_ceph_is_named_and_not_a_lack_of_targets() {
     let mut cluster = Cluster::armed(&[]);
     cluster.disarm("s3", Unarmed::Bypassed, Some("released"));
     cluster.member("s3").status.instances =
-        vec![InstanceStatus { valve_gap: Some("storage".into()), ..staying("db", "s3", "bypasses_valve") }];
+        vec![InstanceStatus { valve_gap: Some(ValveGap::Storage), ..staying("db", "s3", "bypasses_valve") }];
     assert_eq!(cluster.findings(), ["bypasses_valve s3"]);
     assert!(cluster.sentence("bypasses_valve").contains("a BMC that works, or move that to Ceph."));
     assert_eq!(cluster.verdict().servers[2].past_valve, ["db"]);
@@ -273,7 +276,7 @@ fn what_could_close_all_valves_is_a_risk_even_with_bmcs() {
     cluster.disarm("s2", Unarmed::AgentSilent, None);
     cluster.disarm("s3", Unarmed::TooFewPeers, Some("released"));
     assert_eq!(cluster.findings(), ["lease_agent_silent s2"]);
-    assert_eq!(cluster.verdict().level(), Level::AtRisk);
+    assert_eq!(cluster.verdict().level, Level::AtRisk);
 
     let mut cluster = Cluster::armed(&NAMES);
     cluster.roster_problem = Some("The roster cannot be read.");
@@ -357,7 +360,7 @@ fn outage(silent: &[(&str, Option<&str>)]) -> Cluster {
     let mut cluster = Cluster { problem: Some("TLS handshake failed"), ..Cluster::armed(&NAMES) };
     for (name, valve) in silent {
         cluster.disarm(name, Unarmed::AgentSilent, None);
-        cluster.lease(name).last_valve = valve.map(Into::into);
+        cluster.lease(name).last_valve = valve.map(named);
     }
     cluster
 }
@@ -419,8 +422,8 @@ fn the_minute_before_a_member_arms_is_explained() {
 fn headline_announces_no_power_off_through_an_unreachable_bmc() {
     let mut cluster = Cluster::armed(&NAMES);
     let status = &mut cluster.fail("s2", MemberState::Silent, false).status;
-    status.condition.as_mut().unwrap().will_be_switched_off = true;
-    let reason = Some("bmc_unreachable".into());
+    status.condition.will_be_switched_off = true;
+    let reason = Some(ReasonCode::BmcUnreachable);
     status.check = Some(apelora_status::document::CheckStatus { age_ms: 0, reason, detail: String::new() });
     let headline = cluster.verdict().headline;
     assert!(
@@ -434,7 +437,7 @@ fn pool_without_an_exclusive_lock_is_a_risk() {
     let mut cluster = Cluster::armed(&[]);
     let (name, osd_pool, features) = ("fast".into(), "nvme".into(), vec!["layering".into()]);
     cluster.layout.lockless_pools.push(LocklessPool { name, osd_pool, features, ..LocklessPool::default() });
-    assert_eq!(cluster.verdict().level(), Level::AtRisk);
+    assert_eq!(cluster.verdict().level, Level::AtRisk);
     assert!(cluster.sentence("no_exclusive_lock").contains("`rbd feature enable nvme/IMAGE exclusive-lock`"));
     let command = cluster.verdict().findings.remove(0).command;
     assert_eq!(command.unwrap(), "incus storage set fast ceph.rbd.features=layering,exclusive-lock");

@@ -34,7 +34,7 @@ fn only_a_daily_backup_that_fails_is_a_risk() {
         let backed_up_at = days.map(|days: i64| -days * DAY);
         let cluster = with(Upkeep { backed_up_at, daily_since, has_backup_failed, ..Upkeep::default() });
         let status = cluster.verdict();
-        assert_eq!(status.findings.first().map(|it| (&*it.code, status.level().exit_code())), expected);
+        assert_eq!(status.findings.first().map(|it| (&*it.code, status.level.exit_code())), expected);
         assert_eq!(
             cluster.judge(None, backup_age).map(|age| age.as_secs()),
             backed_up_at.map(i64::unsigned_abs)
@@ -82,7 +82,7 @@ fn a_certificate_that_only_this_server_knows_is_a_note() {
     let own = certificate(365, 9);
     for (cluster, exit_code) in [(Cluster::new(), 0), (with(own.clone()), 1)] {
         let status = cluster.judge(None, |facts| verdict(&Facts { own_upkeep: Some(&own), ..facts.clone() }));
-        assert_eq!((status.findings.len(), status.level().exit_code()), (1, exit_code));
+        assert_eq!((status.findings.len(), status.level.exit_code()), (1, exit_code));
         assert!(status.findings[0].sentence.contains("ends in 9 days (/etc/site.crt)"));
     }
 }

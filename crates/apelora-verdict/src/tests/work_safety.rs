@@ -1,5 +1,6 @@
 //! The safety check for planned maintenance.
 
+use apelora_api::Valve;
 use apelora_api::{Leader, Member, NetworkLease, WorkSafety};
 use apelora_status::layout::Quorum;
 use serde_json::json;
@@ -145,7 +146,7 @@ fn network_lease_must_keep_its_quorum() {
     {
         let mut all = members("up up up");
         for (index, member) in all.iter_mut().rev().enumerate() {
-            let valve = (index >= silent_agents).then(|| "open".into());
+            let valve = (index >= silent_agents).then(|| Valve::Open);
             let former_members = vec!["old".to_owned(); former];
             member.network_lease = Some(NetworkLease { valve, former_members, ..NetworkLease::default() });
         }

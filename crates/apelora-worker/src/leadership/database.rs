@@ -185,7 +185,6 @@ impl DatabaseReader for StoreDatabase {
         async move { self.store.lease().await.map(|lease| lease.enabled).map_err(|e| e.to_string()) }.boxed()
     }
 
-
     fn site(&self) -> ReadFuture<'_, DatabaseSite> {
         async move { self.store.database_site().await.map_err(|e| e.to_string()) }.boxed()
     }

@@ -39,9 +39,9 @@ pub(crate) use context::WorkerContext;
 pub use context::{IdSource, WallClock};
 pub(crate) use database::{StoreDatabase, timed_commit, timed_read, timed_write};
 pub(crate) use election::run;
-pub(crate) use pass::active_roster;
 #[cfg(test)]
 pub(crate) use member_reports::ReportRequest;
 pub(crate) use messages::LoopMessage;
+pub(crate) use pass::active_roster;
 
 pub(crate) use term::LeaderTerm;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use apelora_explain::status_builder::PassNotes;
 use apelora_fencing::ids::RecordId;
 use apelora_fencing::{MemberName, Ticket};
-use apelora_lease::{Phase, Roster};
 use apelora_leader::event::Pass;
+use apelora_lease::{Phase, Roster};
 use tokio::time::{Instant, timeout};
 
 use super::cluster::read_cluster;

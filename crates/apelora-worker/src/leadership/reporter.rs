@@ -15,7 +15,6 @@ use apelora_fencing::write::{
 use apelora_fencing::{BootTime, Incarnation, MemberName, ReasonCode, Way};
 use apelora_leader::event::{BmcError, Target};
 use apelora_leader::{Recovery, Supervisor};
-use apelora_status::OpenEnum;
 use apelora_status::condition::{Condition, MemberState};
 use apelora_status::text::{Describe as _, ReasonText as _, with_bar_refusal};
 use tokio::time::Instant;
@@ -25,7 +24,6 @@ use super::pass::PassReading;
 use super::status_snapshot::{BuiltStatus, StatusSnapshot};
 use crate::metrics::PassResult;
 use crate::notice::Notice;
-use crate::status::settings;
 
 /// Remembers the last reported state, so that only changes are reported.
 ///
@@ -76,18 +74,16 @@ impl Reporter {
     pub(super) fn complete(&mut self, context: &WorkerContext, built: &mut BuiltStatus) {
         let status = &mut built.document;
         (status.worker, status.settings) =
-            (context.config.host.clone(), settings(&context.config, built.enabled));
+            (context.config.host.clone(), context.config.effective_settings.clone());
         let notice = self.roster_problem.clone().map(|problem| Notice::RosterUnusable { problem });
         status.roster_problem = notice.map(|notice| notice.to_string());
         status.layout = context.cluster.layout();
         context.metrics.set_valves(&status.members);
         for member in &mut status.members {
-            member.health = context.hardware_health.current(member).map(OpenEnum::Known);
+            member.health = context.hardware_health.current(member);
             // Until the restarts are loaded, a member that is off seems to have none.
-            let is_known =
-                |condition: &&Condition| built.is_complete || condition.state != MemberState::ProvenOff;
-            if let Some(condition) = member.condition.as_ref().filter(is_known) {
-                self.report_condition(context, &member.member, condition);
+            if built.is_complete || member.condition.state != MemberState::ProvenOff {
+                self.report_condition(context, &member.member, &member.condition);
             }
         }
     }

@@ -36,8 +36,6 @@ pub(crate) struct BuiltStatus {
     pub(super) sample: Option<Sample>,
     /// Whether the leader had made a pass and knew the instances.
     pub(super) is_complete: bool,
-    /// The stored switch of HA at that time.
-    pub(super) enabled: Option<bool>,
 }
 
 impl StatusSnapshot {
@@ -55,7 +53,6 @@ impl StatusSnapshot {
             document: builder.build((now, wall_clock), &supervisor, &recovery),
             sample: apelora_explain::sample(now, &supervisor, &recovery),
             is_complete: recovery.is_loaded(),
-            enabled: builder.enabled(),
         }
     }
 }

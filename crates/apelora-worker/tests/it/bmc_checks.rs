@@ -6,7 +6,6 @@ use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::write::RecordOutcome;
 use apelora_lab::https::CertificateAuthority;
 use apelora_lab::site::{BmcFault, BmcKind, MemberPlan};
-use apelora_status::OpenEnum;
 use apelora_status::condition::MemberState;
 use apelora_store::OperatorWriteError;
 use apelora_worker::Notice;
@@ -89,7 +88,7 @@ async fn each_mistake_is_found_before_the_night_and_refuses_in_it() {
             MISCONFIGURED.iter().find(|(mistaken, ..)| *mistaken == name).map(|(.., reason)| *reason);
         let check = member.check.as_ref().unwrap();
         assert_eq!(
-            check.reason.as_ref().map(OpenEnum::as_str),
+            check.reason.map(ReasonCode::as_str),
             expected.map(ReasonCode::as_str),
             "{name}: {}",
             check.detail
@@ -172,9 +171,7 @@ async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clea
         s3.check.as_ref().and_then(|check| check.reason.clone())
     };
     harness
-        .wait_for_status("distrusted", |status| {
-            reason(status).as_ref().map(OpenEnum::as_str) == Some("distrusted")
-        })
+        .wait_for_status("distrusted", |status| reason(status).map(ReasonCode::as_str) == Some("distrusted"))
         .await;
     let refused = |result| matches!(result, Err(OperatorWriteError::Refused(ReasonCode::Distrusted)));
     assert!(refused(harness.trust("s3").await));
@@ -212,7 +209,7 @@ async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clea
     assert!(harness.trust("s3").await.unwrap());
     let is_healthy = |status: &apelora_status::document::StatusDocument| {
         let s3 = status.members.iter().find(|member| member.member.as_str() == "s3");
-        s3.and_then(|s3| s3.condition.as_ref()).is_some_and(|s3| s3.state == MemberState::Healthy)
+        s3.is_some_and(|s3| s3.condition.state == MemberState::Healthy)
     };
     harness.wait_for_status("booted and trusted", is_healthy).await;
     harness.site.cluster().crash("s3").unwrap();
@@ -248,7 +245,7 @@ async fn the_status_shows_a_read_only_account_and_an_unverified_role() {
     let expected = [(None, "reads On"), (Some("http_auth"), "the role ReadOnly"), (None, "not verified")];
     for (member, (reason, words)) in status.members.iter().zip(expected) {
         let check = member.check.as_ref().unwrap();
-        assert_eq!(check.reason.as_ref().map(OpenEnum::as_str), reason, "{check:?}");
+        assert_eq!(check.reason.map(ReasonCode::as_str), reason, "{check:?}");
         assert!(check.detail.contains(words), "{check:?}");
         assert_eq!(check_gauge(&metrics_text, member.member.as_str()), Some(reason.is_none()));
     }

@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 
-use crate::config::{Configuration, SettingSpec, WorkerSettings};
+use crate::config::{Configuration, SettingSpec};
 
 /// The command-line flags that were given for the configuration type `C`.
 #[derive(Debug, Clone)]
@@ -19,15 +19,12 @@ impl<C> Flags<C> {
     }
 }
 
-/// The settings that get a flag. `--dry-run` is the worker's own: it takes no value, and means more than the setting.
-fn with_flags<C: Configuration>() -> impl Iterator<Item = &'static SettingSpec> {
-    C::settings().into_iter().filter(|setting| *setting != WorkerSettings::dry_run())
-}
-
 impl<C: Configuration> FromArgMatches for Flags<C> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let values =
-            with_flags::<C>().filter_map(|s| Some((s, matches.get_one::<String>(s.name)?.clone()))).collect();
+        let values = C::settings()
+            .into_iter()
+            .filter_map(|s| Some((s, matches.get_one::<String>(s.name)?.clone())))
+            .collect();
         Ok(Self::new(values))
     }
 
@@ -39,7 +36,7 @@ impl<C: Configuration> FromArgMatches for Flags<C> {
 
 impl<C: Configuration> Args for Flags<C> {
     fn augment_args(command: Command) -> Command {
-        command.next_help_heading("Settings").args(with_flags::<C>().map(|setting| {
+        command.next_help_heading("Settings").args(C::settings().into_iter().map(|setting| {
             let default = setting.default().map_or_else(String::new, |d| format!(" [default: {d}]"));
             Arg::new(setting.name)
                 .long(setting.flag())

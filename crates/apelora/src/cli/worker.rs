@@ -12,7 +12,7 @@ use crate::config::{BmcCheckOptions, StorageLeaseCheckOptions, StorageLeaseHosts
 #[derive(Debug, Args)]
 pub(crate) struct WorkerArgs {
     /// Make decisions and record them in the audit trail, but power nothing off and restart nothing, even after
-    /// `apelora enable`. For a dry run that `apelora enable` ends, use the setting dry_run [env: APELORA_DRY_RUN]
+    /// `apelora enable`. For a dry run that `apelora enable` ends, run `apelora disable`
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]

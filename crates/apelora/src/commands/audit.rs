@@ -262,7 +262,7 @@ mod tests {
             scope: "system".into(),
             epoch: Some(1),
             action: "cluster.member.power_off".to_owned(),
-            outcome: outcome.into(),
+            outcome: serde_json::from_value(outcome.into()).unwrap(),
             reason_code: Some(reason.to_owned()),
             node_uuid: None,
             node_name: None,

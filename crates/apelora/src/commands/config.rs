@@ -29,11 +29,6 @@ use crate::sharing::state::{State, is_in_files};
 use crate::sharing::undo::number_before;
 
 const MACHINE_ACCOUNTS: &str = "machine_accounts";
-const DRY_RUN: &str = "dry_run";
-
-/// `apelora enable` leaves the setting as `apelora setup` wrote it, so the value alone would mislead.
-const DRY_RUN_NOTE: &str =
-    "`apelora enable` and `apelora disable` override dry_run. `apelora status` shows whether HA is enabled.";
 
 pub(super) fn run(command: ConfigCommand, environment: &EnvVars) -> Result<(), CommandError> {
     let files = Files::open(Installation::new(environment))?;
@@ -45,9 +40,6 @@ pub(super) fn run(command: ConfigCommand, environment: &EnvVars) -> Result<(), C
             set(&files, setting, Some(&value))?;
             if setting.name == MACHINE_ACCOUNTS {
                 warn_about_missing_accounts(&files, setting, &value);
-            }
-            if setting.name == DRY_RUN {
-                print_message(DRY_RUN_NOTE);
             }
             Ok(())
         }
@@ -85,9 +77,6 @@ fn show(files: &Files, format: Format) -> Result<(), CommandError> {
             value.as_ref().map(|value| format!(" = {value}")).unwrap_or_default()
         )
     }));
-    if items.contains_key(&Key::Setting(DRY_RUN.to_owned())) {
-        lines.push(DRY_RUN_NOTE.to_owned());
-    }
     let kept = State(files).earlier_numbers();
     let numbers = kept.iter().map(u64::to_string).reduce(|all, number| format!("{all}, {number}"));
     lines

@@ -79,6 +79,6 @@ impl Matching {
 fn is_hidden(error: &ClientError) -> bool {
     match error {
         ClientError::Refused(refusal) => refusal.status < 500,
-        other => matches!(other, ClientError::NoAuditTrail | ClientError::NotServed(_)),
+        other => matches!(other, ClientError::NotServed(_)),
     }
 }

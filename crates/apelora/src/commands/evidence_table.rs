@@ -34,7 +34,7 @@ mod tests {
             at: String::new(),
             offset_secs,
             reason: None,
-            kind: "power".into(),
+            kind: EvidenceTopic::Power,
             outcome: outcome.to_owned(),
             detail: detail.to_owned(),
         };

@@ -210,6 +210,8 @@ fn list(agents: &Agents<'_>, format: Format) -> Result<(), CommandError> {
         let state = match &answer {
             Err(cause) => cause.to_string(),
             Ok(HostReport { problem: Some(problem), .. }) => problem.clone(),
+            Ok(HostReport { upgrade_problem: Some(problem), .. }) => problem.clone(),
+            Ok(report) if report.awaits_upgrade => "waits for the upgrade".to_owned(),
             Ok(report) if report.version < newest => "behind".to_owned(),
             Ok(report) if report.is_preparing => "being set up".to_owned(),
             Ok(report) if report.is_edited => "edited".to_owned(),

@@ -96,7 +96,7 @@ fn table(incidents: &[Incident], max_width: Option<usize>) -> String {
     Table::new(incidents)
         .column("Incident", Fit::Full, |incident| &incident.id)
         .column("Began (UTC)", Fit::Full, |incident| short_time(&incident.began_at))
-        .column("State", Fit::Full, |incident| incident.state.as_str().replace('_', " "))
+        .column("State", Fit::Full, |incident| incident.state.to_string().replace('_', " "))
         .optional("Away", Fit::Wrap, |incident| incident.away_secs.map(format_downtime))
         .optional("Instances down", Fit::Wrap, |incident| incident.instances_down)
         .optional("Longest", Fit::Wrap, |incident| incident.longest_downtime_secs.map(format_downtime))

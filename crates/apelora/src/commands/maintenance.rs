@@ -49,8 +49,7 @@ pub(super) async fn entries_and_windows(
     node: &str,
 ) -> Result<Vec<MaintenanceEntry>, ClientError> {
     // In this order, a window that starts in between is read twice instead of never.
-    let mut planned =
-        if client.has_maintenance_1_1().await? { client.planned_windows(node).await? } else { Vec::new() };
+    let mut planned = client.planned_windows(node).await?;
     let mut entries = client.entries(node).await?;
     planned.retain(|window| entries.iter().all(|entry| entry.uuid != window.uuid));
     entries.append(&mut planned);

@@ -88,7 +88,6 @@ fn add_to_nodes(
     let (client, format) = api_client::create(common, environment)?;
     let is_single = nodes.len() == 1 && selection == NodeSelectionArgs::default() && !dry_run;
     let nodes = maintenance_bulk::select(&client, nodes, selection)?;
-    api_client::block_on(client.require_support_for(request))?;
     let result = match nodes.as_slice() {
         [node] if is_single => {
             print_added(format, api_client::block_on(addition.apply(&client, node))?)?;

@@ -20,12 +20,8 @@ pub(super) fn run(args: MaintenanceListArgs, environment: EnvVars) -> Result<(),
     let (client, format) = api_client::create(args.common, environment)?;
     let now = system::now();
     let filter = to_filter(args.filter, args.stale, now)?;
-    if filter.planned || filter.reference.is_some() {
-        let option = if filter.planned { "--planned" } else { "--ref" };
-        api_client::block_on(client.require_maintenance_1_1(option))?;
-    }
     let Some(node) = args.node else {
-        let (rows, planned) = api_client::block_on(of_all_nodes(&client, &filter, now))?;
+        let (rows, planned) = api_client::block_on(of_all_nodes(&client, &filter))?;
         let mut text = all_nodes_table(&rows, now, terminal_width());
         if rows.is_empty() && planned == 0 && (filter.reference.is_some() || filter.author.is_some()) {
             text.push_str(
@@ -41,7 +37,7 @@ pub(super) fn run(args: MaintenanceListArgs, environment: EnvVars) -> Result<(),
     };
     let node = super::node::ident(&client, node)?;
     let all = api_client::block_on(maintenance::entries_and_windows(&client, &node))?;
-    let passing = all.into_iter().filter(|entry| passes(&filter, None, entry, now));
+    let passing = all.into_iter().filter(|entry| passes(&filter, entry));
     let (entries, others): (Vec<_>, Vec<_>) = passing.partition(|entry| entry.is_planned() == filter.planned);
     let windows = if filter.planned { &[][..] } else { &others };
     print(format, &node_text(&entries, windows, now), &entries)?;
@@ -108,18 +104,7 @@ fn to_filter(
 }
 
 /// Returns the entries that pass `filter`, and how many planned windows pass it but are not among them.
-async fn of_all_nodes(
-    client: &Client,
-    filter: &EntryFilter,
-    now: PrimitiveDateTime,
-) -> Result<(Vec<NodeEntry>, usize), ClientError> {
-    if !client.has_maintenance_1_1().await? {
-        let mut rows = client
-            .entries_of_all_nodes(&EntryFilter { stale: filter.stale, ..EntryFilter::default() })
-            .await?;
-        rows.retain(|row| passes(filter, row.node.name.as_deref(), &row.entry, now));
-        return Ok((rows, 0));
-    }
+async fn of_all_nodes(client: &Client, filter: &EntryFilter) -> Result<(Vec<NodeEntry>, usize), ClientError> {
     let rows = client.entries_of_all_nodes(filter).await?;
     let planned = match filter.planned {
         true => 0,
@@ -128,27 +113,20 @@ async fn of_all_nodes(
     Ok((rows, planned))
 }
 
-/// Applies the filters other than `stale` and `planned`, where the server cannot: to the entries of one node,
-/// and with version 1.0 of the typed API.
-fn passes(
-    filter: &EntryFilter,
-    node_name: Option<&str>,
-    entry: &MaintenanceEntry,
-    now: PrimitiveDateTime,
-) -> bool {
+/// Applies the filters other than `stale` and `planned` to an entry of one node, which the server lists whole.
+fn passes(filter: &EntryFilter, entry: &MaintenanceEntry) -> bool {
     let equals =
         |wanted: &Option<String>, value: Option<&str>| wanted.is_none() || wanted.as_deref() == value;
     let contains = |wanted: &str| {
-        let texts = [entry.reason.as_deref(), entry.reference(), node_name];
+        let texts = [entry.reason.as_deref(), entry.reference()];
         texts.into_iter().flatten().any(|text| text.to_lowercase().contains(&wanted.to_lowercase()))
     };
-    let has_ended = || entry.until().and_then(parse_iso).is_some_and(|until| until < now);
     equals(&filter.entry_type, Some(&entry.entry_type))
         && equals(&filter.reference, entry.reference())
         && (equals(&filter.author, entry.asserted_by.as_deref()) || equals(&filter.author, entry.author()))
         && filter.text.as_deref().is_none_or(contains)
         && filter.before.as_deref().is_none_or(|before| parse_iso(&entry.asserted_at) < parse_iso(before))
-        && (!filter.overdue || entry.overdue.unwrap_or_else(has_ended))
+        && (!filter.overdue || entry.overdue == Some(true))
 }
 
 fn node_table(entries: &[MaintenanceEntry], now: PrimitiveDateTime, width: Option<usize>) -> String {
@@ -226,19 +204,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_of_version_1_0_are_filtered_here() {
+    fn the_entries_of_one_node_are_filtered_here() {
         let entry: MaintenanceEntry = serde_json::from_value(json!({
             "uuid": "u", "type": "power_lock", "reason": "Größe", "scope": "system", "asserted_by": "anna",
-            "asserted_by_project": "", "asserted_at": "2026-01-01T00:00:00+00:00", "extra": {"until": "2026-06-01"},
+            "asserted_by_project": "", "asserted_at": "2026-01-01T00:00:00+00:00", "extra": {}, "overdue": false,
         }))
         .unwrap();
-        let (spring, winter) = (datetime!(2026-04-01 00:00), datetime!(2026-12-01 00:00));
+
         let overdue = EntryFilter { overdue: true, ..EntryFilter::default() };
-        assert!(passes(&overdue, None, &entry, winter) && !passes(&overdue, None, &entry, spring));
+        assert!(!passes(&overdue, &entry));
+        assert!(passes(&overdue, &MaintenanceEntry { overdue: Some(true), ..entry.clone() }));
         let text = |text: &str| EntryFilter { text: Some(text.to_owned()), ..EntryFilter::default() };
-        for (wanted, expected) in [("GRÖ", true), ("Rack1", true), ("anna", false)] {
-            assert_eq!(passes(&text(wanted), Some("rack1-n1"), &entry, winter), expected, "{wanted}");
+        for (wanted, expected) in [("GRÖ", true), ("anna", false)] {
+            assert_eq!(passes(&text(wanted), &entry), expected, "{wanted}");
         }
-        assert_eq!(age(&entry, spring), "90d");
+        assert_eq!(age(&entry, datetime!(2026-04-01 00:00)), "90d");
     }
 }

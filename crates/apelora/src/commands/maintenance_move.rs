@@ -36,7 +36,6 @@ pub(super) fn run(args: MaintenanceMoveArgs, environment: EnvVars) -> Result<(),
     context.check_passed_start(from.as_deref(), until.as_deref(), period).map_err(CommandError::usage)?;
     let change = Move { reference, window, from, until, dry_run, context };
     let (client, format) = api_client::create(common, environment)?;
-    api_client::block_on(client.require_maintenance_1_1("windows"))?;
     let is_named = change.reference.is_some() || change.window.is_some();
     if is_named && nodes.is_empty() && selection == NodeSelectionArgs::default() {
         nodes = change.find_nodes(&client)?;

@@ -92,7 +92,7 @@ fn to_entry(entry: &MaintenanceEntry) -> Result<Entry, ClientError> {
         uuid: Uuid::parse_str(&entry.uuid).map_err(|_| unreadable())?,
         entry_type: entry.entry_type.clone(),
         reason: entry.reason.clone(),
-        scope: entry.scope.known().ok_or_else(unreadable)?,
+        scope: entry.scope,
         asserted_by: entry.asserted_by.clone().unwrap_or_default(),
         asserted_by_name: entry.asserted_by_name.clone(),
         asserted_by_project: entry.asserted_by_project.clone().unwrap_or_default(),

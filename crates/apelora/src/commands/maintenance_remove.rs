@@ -105,7 +105,6 @@ fn release(
     let only_named = selection == NodeSelectionArgs::default();
     let matching = Matching { reference, reason, entry_type };
     if let Some(reference) = &matching.reference {
-        api_client::block_on(client.require_maintenance_1_1("--ref"))?;
         if nodes.is_empty() && only_named {
             require_ticket(reference)?;
             let rows = api_client::block_on(fleet_entries(&client, reference))?;
@@ -125,10 +124,7 @@ fn release(
             Wanted::All
         }
         _ if all => Wanted::All,
-        _ if let Some(entry_type) = own_type => {
-            api_client::block_on(client.require_maintenance_1_1("a release by node alone"))?;
-            Wanted::Own(entry_type)
-        }
+        _ if let Some(entry_type) = own_type => Wanted::Own(entry_type),
         [node, entry] if only_named && !dry_run => {
             return release_one(
                 &client,

@@ -96,10 +96,9 @@ fn judged_status(decision: &MemberVerdict) -> &str {
 
 fn fenced_text(member: &Member) -> String {
     match &member.proof {
-        Some(proof) if member.fenced => match proof.kind.known() {
-            Some(kind) => format!("{}, {}", ProofText::of(kind).method, ago(proof.age_secs)),
-            None => format!("{}, {}", proof.kind, ago(proof.age_secs)),
-        },
+        Some(proof) if member.fenced => {
+            format!("{}, {}", ProofText::of(proof.kind).method, ago(proof.age_secs))
+        }
         _ => "no".to_owned(),
     }
 }
@@ -184,10 +183,7 @@ fn details_text(detail: &MemberDetail, health: Option<String>) -> String {
         ("power lock", locks.or_else(|| member.held.then(|| "yes".to_owned()))),
         ("BMC", Some(detail.mapped.as_ref().map_or_else(|| "not in the BMC map".to_owned(), map_entry_text))),
         ("network lease", member.network_lease.as_ref().map(|lease| lease.clause.clone())),
-        (
-            "valve",
-            member.network_lease.as_ref().map(|lease| network_lease::reported_valve(lease.valve.as_ref())),
-        ),
+        ("valve", member.network_lease.as_ref().map(|lease| network_lease::reported_valve(lease.valve))),
         ("distrusted", member.distrusted.then(|| "yes".to_owned())),
         ("last check", member.check.as_ref().map(check_details)),
         ("health", health),
@@ -196,7 +192,6 @@ fn details_text(detail: &MemberDetail, health: Option<String>) -> String {
             "node",
             member.node_uuid.clone().or_else(|| Some(format!("none. {}", detail.node_remedy.as_ref()?))),
         ),
-        ("former node", detail.former_node_uuid.clone()),
     ])
 }
 
@@ -425,16 +420,15 @@ fn guard_lines(guards: &[&GuardOutcome]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use apelora_client::api::OpenEnum;
 
     use super::*;
 
     fn refusal(reason: ReasonCode) -> GuardOutcome {
         GuardOutcome {
             values: None,
-            guard: "offline".into(),
+            guard: Guard::Offline,
             holds: false,
-            reason: Some(OpenEnum::Known(reason)),
+            reason: Some(reason),
             sentence: reason.sentence().to_owned(),
             remedy: Some(reason.remedy().to_owned()),
         }

@@ -4,7 +4,6 @@ use std::io::{self, IsTerminal as _};
 
 use apelora_client::api::{FenceRecord, Member, MemberDetail, ReportedPower};
 use apelora_fencing::Way;
-use apelora_fencing::proof::PowerState;
 use apelora_fencing::stored_rows::EvidenceTopic;
 
 use super::api_client;
@@ -71,7 +70,7 @@ pub(super) fn run(args: ConfirmOffArgs, environment: EnvVars) -> Result<(), Comm
 
 /// Returns the BMC's latest power reading if it shows the server as running, otherwise `None`.
 fn running_power(member: &Member) -> Option<&ReportedPower> {
-    member.power.as_ref().filter(|power| power.state.known().is_some_and(PowerState::is_running))
+    member.power.as_ref().filter(|power| power.state.is_running())
 }
 
 /// Describes what the operator is about to confirm, and any evidence to the contrary.

@@ -40,7 +40,7 @@ pub(super) fn render(list: &Members, status: &Status, max_width: Option<usize>) 
         member_work::describe_work_locks(member).map(|lock| format!("{} {lock}", member.name))
     });
     let valves = list.members.iter().filter_map(|member| {
-        let valve = member.network_lease.as_ref()?.valve.as_ref();
+        let valve = member.network_lease.as_ref()?.valve;
         Some((network_lease::reported_valve(valve), member.name.as_str()))
     });
     let mut by_valve = BTreeMap::<_, Vec<_>>::new();
@@ -62,7 +62,7 @@ pub(super) fn render(list: &Members, status: &Status, max_width: Option<usize>) 
     if let Some(problem) = list.map.as_ref().and_then(|map| map.problem.as_ref()) {
         parts.push(format!("The BMC map is invalid, so nothing is powered off: {}", printable(problem)));
     }
-    if status.needs_person && status.level() == Level::AtRisk {
+    if status.needs_person && status.level == Level::AtRisk {
         parts.push("`apelora status` says what to do.".to_owned());
     }
     parts.join("\n\n")

@@ -157,7 +157,7 @@ fn past_restarts(detail: &MemberDetail) -> Vec<PastRestart> {
         Some(PastRestart {
             member: detail.member.name.as_str().into(),
             instance: InstanceId::new(&instance.project, &instance.name),
-            step: recovery.step.known(),
+            step: Some(recovery.step),
             target: recovery.target.as_deref().map(MemberName::from),
             proof_age: detail
                 .proofs

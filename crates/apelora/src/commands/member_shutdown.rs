@@ -123,13 +123,12 @@ async fn lock_in_database(
     host: &str,
 ) -> Result<Option<ShutdownLock>, CommandError> {
     let config = database.store_config();
-    // Connecting would create the schema in the empty file that the package installs.
+    // The package installs an empty file.
     if database.database_url.engine() == Engine::Sqlite && Store::status(&config).await?.current == 0 {
         return Ok(None);
     }
-    let store = Store::connect(&config).await?;
-    let stored = store.stored_members().await?;
-    let members: Vec<_> = stored.into_iter().map(|stored| (stored.member, stored.row.hardware)).collect();
+    let store = Store::connect_to_any_version(&config).await?;
+    let members = store.member_hardware().await?;
     let mut lock = None;
     if let Some(member) = target.find(&members) {
         let taken = store

@@ -123,7 +123,8 @@ fn test(name: Option<&str>, client: ClientArgs, environment: EnvVars) -> Result<
         return Err(CommandError::Failed(NO_TARGET.to_owned()));
     }
     let line = |TestedTarget { name, delivered, answer }: &TestedTarget| {
-        let kind = targets.iter().find(|target| target.name == *name).and_then(|target| target.kind.known());
+        let kind =
+            targets.iter().find(|target| target.name == *name).and_then(|target| target.kind.parse().ok());
         let caveat = match kind.filter(|_| *delivered) {
             Some(TargetKind::Teams) => ". Look in the channel: a workflow can still fail",
             Some(TargetKind::Pagerduty) => ". Resolve the test alert in PagerDuty",
@@ -141,7 +142,7 @@ fn render(targets: &[Target]) -> String {
         return NO_TARGET.to_owned();
     }
     let gets = |target: &Target| match target {
-        _ if target.kind == TargetKind::Heartbeat => "heartbeats",
+        _ if target.kind == TargetKind::Heartbeat.as_str() => "heartbeats",
         Target { only_needs_person: true, .. } => "what requires action",
         _ => "everything",
     };

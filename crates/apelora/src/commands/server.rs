@@ -11,6 +11,7 @@ use crate::cli::ServiceArgs;
 use crate::command_error::CommandError;
 use crate::config::{EnvVars, Installation, Provenance, ServerOptions};
 use crate::outage_notifier::{self, OutageNotifier};
+use crate::upgrade::standby;
 use crate::{cleanup, filesystem, logging, repair, signals, system, systemd};
 
 pub(super) fn run(args: ServiceArgs<ServerOptions>, environment: EnvVars) -> Result<(), CommandError> {
@@ -38,7 +39,12 @@ async fn serve(
     let stop = signals::shutdown_signal()?;
     let host = config.database.host.unwrap_or_else(system::host_name);
     tokio::pin!(stop);
-    let notifier = OutageNotifier::load(&installation, &host, &config.database.database_url);
+    let mut notifier = OutageNotifier::load(&installation, &host, &config.database.database_url);
+    tokio::select! {
+        () = standby::wait(&installation, &config.database.database_url, Some(&mut notifier)) => {}
+        () = &mut stop => return Ok(()),
+    }
+    standby::address_is_free(&installation).await;
     let store = match Store::connect(&StoreConfig::new(config.database.database_url)).await {
         Ok(store) => store,
         Err(error) => {
@@ -97,10 +103,19 @@ async fn serve(
         tasks.spawn(repair::run(store.clone(), host));
     }
     tracing::info!("the Bare Metal API is at {}", server.url());
-    server.serve(systemd::ready_until(stop)).await;
+    let mut result = Ok(());
+    server.serve(systemd::ready_until(async { result = until_end(stop, &store).await })).await;
     drop(tasks);
     close_store(&store).await;
-    Ok(())
+    result
+}
+
+/// Completes when a service is asked to stop, or with an error when its database has passed to another version.
+pub(super) async fn until_end(stop: impl Future<Output = ()>, store: &Store) -> Result<(), CommandError> {
+    tokio::select! {
+        () = stop => Ok(()),
+        error = standby::replaced(store) => Err(error),
+    }
 }
 
 /// Sends any due notification about the database before the server exits, unless `stop` completes first.

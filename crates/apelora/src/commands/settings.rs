@@ -1,7 +1,6 @@
 //! `apelora settings show`: prints the effective settings.
 
 use apelora_client::api::{Setting, Settings};
-use apelora_status::document::SWITCH_SOURCE;
 
 use super::api_client;
 use crate::cli::SettingsCommand;
@@ -26,10 +25,6 @@ fn render(settings: &Settings) -> String {
     );
     if !settings.worker.is_empty() {
         text.push_str(&format!("\n\nWorker\n{}", table(&settings.worker)));
-    }
-    if let Some(setting) = settings.worker.iter().find(|setting| setting.source.as_str() == SWITCH_SOURCE) {
-        let (verb, own) = if setting.value == "0" { ("enable", 1) } else { ("disable", 0) };
-        text.push_str(&format!("\n`apelora {verb}` overrides this worker's own setting dry_run = {own}."));
     }
     if let Some(map) = &settings.map {
         text.push_str(&format!("\n\nBMC map: {}", printable(&map.condition.to_string())));

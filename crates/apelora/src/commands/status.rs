@@ -4,8 +4,7 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use apelora_client::api::{
-    Activity, Advice, Finding, HoldSummary, Instances, Level, OpenEnum, ServerStatus, Severity, Status,
-    SummaryItem,
+    Activity, Advice, Finding, HoldSummary, Instances, Level, ServerStatus, Severity, Status, SummaryItem,
 };
 use apelora_client::{Client, ClientError};
 use apelora_status::condition::MemberState;
@@ -45,7 +44,7 @@ pub(super) fn run(args: StatusArgs, environment: EnvVars) -> Result<(), CommandE
 /// Returns what programs read if the command got no verdict.
 fn no_verdict(failure: &CommandError) -> Status {
     Status {
-        level: OpenEnum::Known(Level::Unknown),
+        level: Level::Unknown,
         needs_person: true,
         headline: format!("The status is unavailable: {failure}"),
         brief: "The status is unavailable.".to_owned().into(),
@@ -68,7 +67,7 @@ fn show(args: StatusArgs, environment: EnvVars) -> Result<Level, CommandError> {
     let (status, pages) = api_client::block_on(read(&client))?;
     match print(format, &render(&status, &pages, terminal_width()), &status) {
         // A script that reads only the headline still gets the verdict's exit code.
-        Ok(()) | Err(CommandError::OutputClosed) => Ok(status.level()),
+        Ok(()) | Err(CommandError::OutputClosed) => Ok(status.level),
         Err(failure) => Err(failure),
     }
 }
@@ -161,8 +160,8 @@ pub(super) fn health_text(state: MemberState, health: Option<impl ToString>) -> 
 pub(super) fn server_table(servers: &[ServerStatus], shows_causes: bool, max_width: Option<usize>) -> String {
     let table = Table::new(servers)
         .column("Server", Fit::Full, |server| &server.name)
-        .column("State", Fit::Full, |server| server.shown_state().label())
-        .coloured(|server| server.shown_state().severity())
+        .column("State", Fit::Full, |server| server.shown_state.label())
+        .coloured(|server| server.shown_state.severity())
         .column("Instances", Fit::Full, |server| server.instances);
     let table = match servers.iter().any(|server| server.health.is_some()) {
         true => {
@@ -245,11 +244,11 @@ fn instance_table(list: &Instances, max_width: Option<usize>) -> String {
         .column("Project", Fit::Truncate, |instance| &instance.project)
         .column("Instance", Fit::Full, |instance| &instance.name)
         .column("State", Fit::Full, |instance| &instance.activity)
-        .coloured(|instance| match instance.activity.known() {
-            Some(Activity::Running) => Severity::Good,
-            Some(Activity::Stopped) => Severity::Neutral,
-            Some(Activity::Down | Activity::Error) => Severity::Critical,
-            Some(Activity::Unknown) | None => Severity::Warning,
+        .coloured(|instance| match instance.activity {
+            Activity::Running => Severity::Good,
+            Activity::Stopped => Severity::Neutral,
+            Activity::Down | Activity::Error => Severity::Critical,
+            Activity::Unknown => Severity::Warning,
         })
         .column("On", Fit::Full, |instance| &instance.member)
         .column("If that server fails", Fit::Wrap, |instance| &instance.sentence);

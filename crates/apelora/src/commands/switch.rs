@@ -71,15 +71,13 @@ pub(super) fn disable(args: SwitchArgs, environment: EnvVars) -> Result<(), Comm
         let released = release::confirmed(&client, None, switch.has_network_lease).await;
         Ok((switch, released, status::read(&client).await))
     })?;
-    let is_followed = switch.not_following.is_empty();
     let first = format!(
         "HA {}{}",
         if switch.changed { "is disabled" } else { "was disabled already" },
-        match is_followed {
-            _ if released.is_err() => ", but members may still be armed.",
-            true =>
+        match released {
+            Ok(_) =>
                 ". Until `apelora enable`, no power-off and no restart begins, and a failure requires manual action.",
-            false => ", but not every worker follows.",
+            Err(_) => ", but members may still be armed.",
         }
     );
     let verdict = match &status {
@@ -91,8 +89,7 @@ pub(super) fn disable(args: SwitchArgs, environment: EnvVars) -> Result<(), Comm
     let text = format!("{}{}\n\n{verdict}", render(&first, &switch), warning.collect::<String>());
     let status = status.ok().map(|(status, _)| status);
     print(format, &text, &Disabled { switch, is_released: released == Ok(None), status })?;
-    released.map_err(CommandError::escaped)?;
-    if is_followed { Ok(()) } else { Err(CommandError::AlreadyReported) }
+    released.map(drop).map_err(CommandError::escaped)
 }
 
 /// Waits until the leader acts, unless it never will. Then reads the verdict.
@@ -143,7 +140,7 @@ fn render(first: &str, switch: &Switch) -> String {
 
 #[cfg(test)]
 mod tests {
-    use apelora_client::api::{Level, OpenEnum};
+    use apelora_client::api::Level;
 
     use super::*;
 
@@ -151,7 +148,7 @@ mod tests {
     fn enable_waits_for_a_new_roster_and_for_the_arming_beside_unmanaged_nics() {
         let finding = |code: &str| Finding {
             code: code.into(),
-            level: OpenEnum::Known(Level::AtRisk),
+            level: Level::AtRisk,
             needs_person: code != "arming",
             members: Vec::new(),
             sentence: String::new(),

@@ -6,17 +6,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_explain::situation::Situation;
+use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::{MapSha, Provider};
 use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
 use apelora_fencing::decide::Verdict;
 use apelora_fencing::decision_input::{LeaderLeaseFacts, MemberFacts, ViewFacts};
 use apelora_fencing::ids::{HolderId, Incarnation, RecordId};
+use apelora_fencing::proof::PowerState;
 use apelora_fencing::stored_rows::BootSign;
 use apelora_fencing::write::{
     Check, CheckFinding, GuardValues, Intent, Means, Observation, ObservedMember, OnlineDetails,
 };
 use apelora_fencing::{BootTime, Clock, Limits, MemberName, World, Write, decide};
 use apelora_leader::supervisor::{Absence, Retries};
+use apelora_status::document::PlanKind;
 use apelora_status::document::{
     CheckStatus, GuardStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus,
     PassStatus, PowerStatus, StatusDocument,
@@ -87,14 +90,14 @@ fn report(age: Duration) -> StatusDocument {
     let mut members: Vec<MemberStatus> = decision.verdicts.iter().map(status).collect();
     members[1].check = Some(CheckStatus {
         age_ms: 90_000,
-        reason: Some("bmc_unreachable".into()),
+        reason: Some(ReasonCode::BmcUnreachable),
         detail: "no route".to_owned(),
     });
     members[1].instances = vec![InstanceStatus {
         needs_person: false,
         project: "default".to_owned(),
         name: "mail".to_owned(),
-        plan: "restart".into(),
+        plan: PlanKind::Restart,
         target: Some("s4".into()),
         step: None,
         sentence: "It restarts on s4.".to_owned(),
@@ -130,16 +133,17 @@ fn report(age: Duration) -> StatusDocument {
             dry_run: false,
             now: Duration::ZERO,
         };
-        member.condition = Some(situation.condition());
+        member.condition = situation.condition();
     }
     let mapped = ["s1", "s2", "s4", "s5"].map(|member| MappedStatus {
         member: member.into(),
-        provider: "redfish".into(),
+        provider: Provider::Redfish,
         target: format!("https://{member}.bmc"),
         uuid: None,
         secrets: vec![format!("APELORA_BMC_SECRET_{}", member.to_uppercase())],
     });
     StatusDocument {
+        version: apelora_status::VERSION.to_owned(),
         lease_problems: Vec::new(),
         roster_problem: None,
         layout: Default::default(),
@@ -266,10 +270,10 @@ fn members_are_listed_shown_and_explained() {
 
     let explained = server.ok(&["fence", "explain", "s3"]).out;
     assert!(explained.starts_with("s3: offline and not fenced for 65 s: "), "{explained}");
-    let remedy = apelora_fencing::ReasonCode::NotMapped.remedy();
+    let remedy = ReasonCode::NotMapped.remedy();
     assert!(explained.contains("\naction   refuse\n") && explained.contains(remedy), "{explained}");
     let mapping = line(&explained, "NO   mapping ");
-    assert!(mapping.ends_with(apelora_fencing::ReasonCode::NotMapped.sentence()), "{mapping}");
+    assert!(mapping.ends_with(ReasonCode::NotMapped.sentence()), "{mapping}");
     // The printed input of the decision can be fed to `fence replay`.
     let world = server.ok(&["fence", "explain", "s3", "--world"]).out;
     let again = run_with_input(server.dir.path(), &["fence", "replay"], &world);
@@ -288,8 +292,8 @@ fn on_a_terminal_what_was_found_goes_on_below_itself_and_is_not_cut() {
     let fixture = LeaderFixture::begin();
     let environment = [("APELORA_ENDPOINT", fixture.server.url.as_str())];
     for (command, reason) in [
-        (["member", "show", "s2"], apelora_fencing::ReasonCode::BmcUnreachable),
-        (["fence", "explain", "s3"], apelora_fencing::ReasonCode::NotMapped),
+        (["member", "show", "s2"], ReasonCode::BmcUnreachable),
+        (["fence", "explain", "s3"], ReasonCode::NotMapped),
     ] {
         let remedy = reason.remedy();
         let text = run_in_terminal(90, apelora(fixture.server.dir.path(), &environment, &command));
@@ -429,7 +433,7 @@ fn a_word_that_the_bmc_contradicts_needs_a_flag() {
     let fixture = LeaderFixture::begin();
     let server = &fixture.server;
     let mut told = report(Duration::from_secs(1));
-    told.members[1].power = Some(PowerStatus { age_ms: 90_000, state: "On".into() });
+    told.members[1].power = Some(PowerStatus { age_ms: 90_000, state: PowerState::On });
     fixture.publish(&told);
     let confirm = ["member", "confirm-off", "s2", "--reason", "it is dark", "--yes", "s2"];
     let refused = server.run(&confirm);

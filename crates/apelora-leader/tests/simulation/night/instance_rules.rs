@@ -307,7 +307,7 @@ impl Night {
         let (worker, name) = (&self.workers[w], &self.site.servers[n].name);
         let at = (self.boot(w), ms(self.now));
         let status = worker.status.member(at, worker.supervisor.as_ref()?, &worker.recovery, name)?;
-        Some((status.condition?, status.instances))
+        Some((status.condition, status.instances))
     }
 
     pub(super) fn leader(&self) -> Option<usize> {

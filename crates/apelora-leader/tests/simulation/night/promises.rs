@@ -102,7 +102,7 @@ impl Watched {
         let Some(status) = self.night.verdict() else {
             return self.night.invariants.count("RED limit: the database is away");
         };
-        if status.level() == Level::Down {
+        if status.level == Level::Down {
             return self.night.invariants.count("RED kept");
         }
         for g in overdue {
@@ -152,8 +152,7 @@ impl Watched {
 
     fn check_green(&mut self) {
         let status = self.night.verdict().expect("a healthy database");
-        let is_green =
-            status.level() == Level::Protected && status.protected == self.night.site.servers.len();
+        let is_green = status.level == Level::Protected && status.protected == self.night.site.servers.len();
         self.night.invariants.check("GREEN", is_green, || format!("{status:#?}"));
         self.night.invariants.count("GREEN kept");
     }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use apelora_fencing::MemberName;
 use apelora_fencing::restart_plan::GroupRule;
 use apelora_incus::{Client, IncusError, Instance, InstanceConfig, Pool, Project};
-use apelora_status::OpenEnum;
 use apelora_status::layout::{Layout, NicTie, Quorum, Service, sole_holder};
 use futures_util::future::{BoxFuture, join_all};
 
@@ -139,7 +138,7 @@ impl SharedCatalog {
         let ovn = services.iter().find(|(service, _)| *service == Service::OvnDatabase);
         let ovn_quorum = ovn.and_then(|(_, hosts)| Quorum::of_hosts(hosts, &member_at));
         let sole = |(service, hosts): (Service, Vec<String>)| {
-            Some((OpenEnum::Known(service), sole_holder(hosts.iter().map(|host| member_at(host)))?))
+            Some((service, sole_holder(hosts.iter().map(|host| member_at(host)))?))
         };
         Layout {
             sole_services: services.into_iter().filter_map(sole).collect(),

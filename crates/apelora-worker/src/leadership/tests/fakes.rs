@@ -166,7 +166,6 @@ impl DatabaseReader for Arc<FakeDatabase> {
         async move { Ok(self.store.lock().unwrap().enabled) }.boxed()
     }
 
-
     fn site(&self) -> ReadFuture<'_, apelora_store::DatabaseSite> {
         async move { Ok(apelora_store::DatabaseSite { host: None, copies: 1, is_donor: false }) }.boxed()
     }

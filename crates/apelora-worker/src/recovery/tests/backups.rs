@@ -2,7 +2,6 @@
 
 use apelora_fencing::restart_plan::StayReason;
 use apelora_lab::incus::RequestFault;
-use apelora_status::OpenEnum;
 
 use super::harness::RecoveryHarness;
 use super::outcomes::{FAILED, container};
@@ -20,8 +19,7 @@ impl RecoveryHarness {
     }
 
     fn stays_for_backups(&self, name: &str) -> bool {
-        self.instance_status(FAILED, "default", name).stays_because
-            == Some(OpenEnum::Known(StayReason::Backups))
+        self.instance_status(FAILED, "default", name).stays_because == Some(StayReason::Backups)
     }
 }
 

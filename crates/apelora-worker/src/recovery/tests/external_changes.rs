@@ -346,8 +346,7 @@ async fn a_member_that_was_back_for_a_moment_holds_its_restarts_until_a_person_s
             "{messages:?}"
         );
         let status = lab.harness.status();
-        let condition =
-            status.members.iter().find(|m| m.member.as_str() == "s3").unwrap().condition.clone().unwrap();
+        let condition = status.members.iter().find(|m| m.member.as_str() == "s3").unwrap().condition.clone();
         assert!(condition.needs_person, "{condition:?}");
         assert!(
             messages.iter().any(|message| condition

@@ -227,7 +227,7 @@ impl RecoveryHarness {
     /// Returns a member's condition in the status document.
     pub(super) fn condition(&self, member: &str) -> Condition {
         let members = self.harness.status().members;
-        members.into_iter().find(|status| status.member.as_str() == member).unwrap().condition.unwrap()
+        members.into_iter().find(|status| status.member.as_str() == member).unwrap().condition
     }
 
     /// Returns an instance's entry in the status document.

@@ -2,7 +2,7 @@
 
 use apelora_fencing::restart_plan::StayReason;
 use apelora_lab::incus::{InstancePlan, PlacementGroupPlan};
-use apelora_status::{OpenEnum, Product};
+use apelora_status::Product;
 
 use super::harness::{RecoveryHarness, plan};
 use super::outcomes::{FAILED, SURVIVORS, container};
@@ -24,7 +24,7 @@ fn grouped(name: &str, member: &str) -> InstancePlan {
 
 impl RecoveryHarness {
     fn stay_reason(&self, name: &str) -> Option<StayReason> {
-        self.instance_status(FAILED, "default", name).stays_because.as_ref().and_then(OpenEnum::known)
+        self.instance_status(FAILED, "default", name).stays_because
     }
 }
 

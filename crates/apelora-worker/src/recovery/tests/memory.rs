@@ -1,6 +1,7 @@
 //! Tests how memory limits and ranks the targets of a recovery.
 
 use apelora_lab::incus::{EventKind, InstancePlan, RequestFault};
+use apelora_status::forecast::Gap;
 
 use super::harness::{RecoveryHarness, plan};
 use super::outcomes::{FAILED, SURVIVORS, container, vm};
@@ -126,10 +127,10 @@ async fn memory_that_cannot_be_read_is_a_gap_of_the_forecast() {
     let _worker = lab.start_settled_worker().await;
     let gaps = || lab.harness.status().members[0].forecast.clone().unwrap().gaps;
     wait_secs(100).await;
-    assert!(!gaps().contains(&"memory".into()));
+    assert!(!gaps().contains(&Gap::Memory));
     lab.cluster.set_request_fault("resources", Some(RequestFault::Fails));
     wait_secs(45).await;
-    assert!(gaps().contains(&"memory".into()));
+    assert!(gaps().contains(&Gap::Memory));
 }
 
 impl RecoveryHarness {

@@ -4,13 +4,12 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use apelora_fencing::network_lease::{Unarmed, ValveGap};
+use apelora_fencing::network_lease::ValveGap;
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::write::RecordOutcome;
 use apelora_lab::incus::{InstancePlan, PoolPlan};
 use apelora_lab::site::LeaseAgents;
 use apelora_lease::{Orders, Phase, Roster, Round, Standing, WAIT};
-use apelora_status::OpenEnum;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
@@ -206,7 +205,6 @@ async fn the_next_leader_finishes_a_bar_and_calls_it_no_power_off() {
     let wanted = ["adopted", "ended", "bar_adopted", "bar_ended", "fenced"];
     assert_eq!(kinds_of(&mut second, &wanted), ["bar_adopted", "bar_ended", "fenced"]);
 }
-
 
 #[tokio::test(start_paused = true)]
 async fn a_broken_roster_is_reported_once_and_one_that_is_off_counts_as_none() {

@@ -1,7 +1,6 @@
 //! Tests which networks and volumes the worker asks for, and what a slow one costs.
 
 use apelora_lab::incus::{InstancePlan, PoolPlan, RequestFault};
-use apelora_status::OpenEnum;
 use apelora_status::layout::Service;
 
 use super::harness::{RecoveryHarness, WORKER_MAC};
@@ -131,7 +130,7 @@ async fn a_service_is_sole_only_if_all_its_addresses_are_those_of_one_member() {
         })
         .await;
         let _worker = lab.start_settled_worker().await;
-        let expected = Vec::from_iter(sole.map(|service| (OpenEnum::Known(service), "s2".into())));
+        let expected = Vec::from_iter(sole.map(|service| (service, "s2".into())));
         assert_eq!(lab.harness.status().layout.sole_services, expected, "{value}");
     }
 }

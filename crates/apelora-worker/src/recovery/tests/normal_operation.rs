@@ -4,6 +4,7 @@ use apelora_fencing::MemberName;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::StayReason;
 use apelora_lab::incus::InstancePlan;
+use apelora_status::document::PlanKind;
 use apelora_status::text::{Describe as _, StayText as _};
 
 use super::harness::{RecoveryHarness, plan};
@@ -16,7 +17,7 @@ async fn what_a_crashed_member_ran_runs_elsewhere_exactly_once() {
     let mut worker = lab.start_settled_worker().await;
     wait_secs(35).await;
     let beforehand = lab.instance_status("s3", "default", "db");
-    assert_eq!(beforehand.plan.as_str(), "restart");
+    assert_eq!(beforehand.plan, PlanKind::Restart);
     assert!(beforehand.target.is_some_and(|target| target.as_str() != "s3"));
     assert!(beforehand.sentence.starts_with("It would be moved to "), "{}", beforehand.sentence);
     lab.fence("s3").await;
@@ -149,7 +150,7 @@ async fn a_dry_run_plans_and_touches_nothing() {
     lab.confirm_off("s3");
     wait_secs(120).await;
     assert_eq!((lab.rows().len(), lab.move_and_start_counts("default", "a")), (0, (0, 0)));
-    assert_eq!(lab.instance_status("s3", "default", "a").plan.as_str(), "restart");
+    assert_eq!(lab.instance_status("s3", "default", "a").plan, PlanKind::Restart);
 }
 
 #[tokio::test(start_paused = true)]

@@ -73,9 +73,8 @@ impl RecoveryHarness {
     fn describe(&self) -> String {
         let mut lines = Vec::new();
         for member in self.harness.status().members {
-            lines.extend(
-                member.condition.map(|c| format!("{}: {} ({})", member.member, c.sentence, c.needs_person)),
-            );
+            let condition = &member.condition;
+            lines.push(format!("{}: {} ({})", member.member, condition.sentence, condition.needs_person));
             lines.extend(
                 member.instances.iter().map(|instance| format!("  {}: {}", instance.name, instance.sentence)),
             );

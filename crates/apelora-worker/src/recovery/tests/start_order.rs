@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use apelora_fencing::recovery::RestartStep;
 use apelora_lab::incus::{EventKind, InstancePlan, PoolPlan, VolumeLocking};
-use apelora_status::OpenEnum;
 use tokio::time::Instant;
 
 use super::harness::{RecoveryHarness, plan};
@@ -212,7 +211,7 @@ async fn the_status_of_a_large_cluster_follows_a_failover() {
     lab.fence(FAILED).await;
     lab.wait_ended(60, 1).await;
     wait_secs(10).await;
-    assert_eq!(lab.instance_status(FAILED, "default", "web").step, Some(OpenEnum::Known(RestartStep::Done)));
+    assert_eq!(lab.instance_status(FAILED, "default", "web").step, Some(RestartStep::Done));
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-use apelora_client::api::OpenEnum;
 use apelora_fencing::network_lease::unanswered_addresses;
 use apelora_lease::roster::Member;
 use apelora_lease::{Phase, Roster, Round, Standing, Valve};
@@ -34,8 +33,8 @@ struct Row<'a> {
 }
 
 /// Names the state of a valve as the leader reports it.
-pub(in crate::commands) fn reported_valve(valve: Option<&OpenEnum<Valve>>) -> String {
-    valve.map_or("no answer", |valve| valve.known().map_or("not known", Valve::text)).to_owned()
+pub(in crate::commands) fn reported_valve(valve: Option<Valve>) -> String {
+    valve.map_or("no answer", Valve::text).to_owned()
 }
 
 pub(super) fn run(format: Format, environment: &EnvVars) -> Result<(), CommandError> {

@@ -156,8 +156,7 @@ fn show_verdict(has_restarted: bool, has_joined: bool) -> Result<(), CommandErro
     let is_starting = || {
         let answer = programs::answer(Command::new(&program).args(["status", "--format", "json"]));
         serde_json::from_str::<Status>(&answer).is_ok_and(|status| {
-            status.level() != Level::Unknown
-                && status.findings.iter().any(|finding| passes(finding.passing()))
+            status.level != Level::Unknown && status.findings.iter().any(|finding| passes(finding.passing()))
         })
     };
     while has_restarted && start.elapsed() < VERDICT_TIMEOUT && is_starting() {

@@ -38,6 +38,8 @@ pub(super) enum Step {
     CreateGalera(Vec<Ipv4Addr>),
     UseDatabase(String),
     CopyData(String),
+    /// Puts a new worker into a dry run.
+    Disable,
     StartServices,
     /// Deletes root's login as this person.
     LogOut(String),
@@ -84,6 +86,7 @@ impl fmt::Display for Step {
             }
             Self::UseDatabase(url) => write!(f, "Use the database {}", without_password(url)),
             Self::CopyData(source) => write!(f, "Copy all data from {source}, which is kept"),
+            Self::Disable => write!(f, "Start in a dry run, which `apelora enable` ends"),
             Self::StartServices => write!(f, "Enable and start the server and the worker, or restart them"),
             Self::LogOut(user) => write!(f, "Let root act under this host's name, and no longer as {user}"),
             Self::BeginSharing => write!(f, "Make this host's configuration the one that all hosts share"),

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use apelora_fencing::stored_rows::EvidenceTopic;
 use apelora_fencing::stored_rows::RecordStatus;
-use apelora_status::OpenEnum;
 use apelora_store::FenceRecord;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -29,7 +29,7 @@ async fn wait_for_end(fixture: &Fixture) -> (bool, Vec<FenceRecord>) {
 /// Summarizes the outcomes of the fence records in one line.
 fn summarize(records: &[FenceRecord]) -> String {
     let statuses: Vec<_> = records.iter().map(|record| format!("{:?}", record.status)).collect();
-    let reason = records.last().and_then(|record| record.reason.as_ref().map(OpenEnum::as_str));
+    let reason = records.last().and_then(|record| record.reason.as_deref());
     format!("{} ({})", statuses.join(", "), reason.unwrap_or("no reason"))
 }
 
@@ -59,9 +59,8 @@ pub(super) async fn expect_outcome(fixture: &Fixture, fault: Fault, step: Step) 
     let is_adopted = |record: &FenceRecord| {
         start_epoch(record) == 1 && record.adopted_by.is_some_and(|(epoch, _)| epoch.0 > 1)
     };
-    let leader_changed = |record: &FenceRecord| {
-        is_adopted(record) && record.reason.as_ref().map(OpenEnum::as_str) == Some("leader_changed")
-    };
+    let leader_changed =
+        |record: &FenceRecord| is_adopted(record) && record.reason.as_deref() == Some("leader_changed");
     match step {
         Step::Grace => assert!(records.iter().all(|record| start_epoch(record) > 1), "{records:?}"),
         Step::Intent | Step::Open => {
@@ -89,7 +88,7 @@ pub(super) async fn expect_outcome(fixture: &Fixture, fault: Fault, step: Step) 
 /// Asserts that the worker that took over the fence `record` sent no power-off to the BMC.
 async fn assert_nothing_sent(fixture: &Fixture, record: &FenceRecord) {
     let (_, evidence) = fixture.store.fence_record(record.id).await.unwrap().unwrap();
-    assert!(evidence.iter().all(|row| row.kind.as_str() != "send"), "{evidence:?}");
+    assert!(evidence.iter().all(|row| row.kind != EvidenceTopic::Send), "{evidence:?}");
 }
 
 /// Checks the state after an attempted power-off.
@@ -242,7 +241,7 @@ async fn assert_records_closed_once(fixture: &Fixture, records: &[FenceRecord]) 
             let (_, evidence) = fixture.store.fence_record(record.id).await.unwrap().unwrap();
             let off: Vec<_> = evidence.iter().filter(|row| row.outcome == "Off").collect();
             assert!(off.len() >= 2 && off[off.len() - 1].at > off[off.len() - 2].at, "{evidence:?}");
-            let sends = evidence.iter().filter(|row| row.kind.as_str() == "send");
+            let sends = evidence.iter().filter(|row| row.kind == EvidenceTopic::Send);
             let answers: Vec<_> = sends.map(|row| row.outcome.as_str()).collect();
             // A request is repeated only if it was lost on its way to the BMC.
             let was_lost = matches!(answers[..], ["unanswered", _]) && fixture.power_off_requests() == 1;

@@ -151,7 +151,7 @@ fn of_finding(code: FindingCode) -> Check {
         C::CannotTell => {
             Impossible("no verdict is made without the database, and the report is always readable")
         }
-        C::OtherVersion => Impossible("the report and the verdict come from the same program"),
+        C::OtherVersion | C::UpgradeFailed => Impossible("all hosts have one version"),
         C::UnmanagedNic => Impossible("the instances have no NICs"),
         C::IncusQuorum => Impossible("the member list has no voter roles"),
         C::OnlyOvnDatabase | C::OvnQuorum | C::OnlyLinstorController => {
@@ -177,7 +177,7 @@ fn of_finding(code: FindingCode) -> Check {
         C::BackupFailing | C::UnreplicatedBackup | C::LastBackup => Impossible("no backup is ever made"),
         C::CertificateEnds => Impossible("no certificate has a date"),
         C::Health => Impossible("the BMCs report only identity and power"),
-        C::NoNode | C::FormerNode => Impossible("every member keeps the one node that it is given"),
+        C::NoNode => Impossible("every member keeps the one node that it is given"),
     }
 }
 

@@ -47,7 +47,7 @@ impl Watched {
         self.play_until(self.night.now + seconds * 1_000, true);
         assert_eq!(self.night.invariants.violations, [""; 0]);
         let status = self.night.verdict().unwrap();
-        (status.level(), status.needs_person)
+        (status.level, status.needs_person)
     }
 }
 

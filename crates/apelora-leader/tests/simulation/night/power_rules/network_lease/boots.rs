@@ -245,8 +245,7 @@ fn the_bar_of_an_earlier_boot_does_not_end_a_later_proof() {
 /// The database refuses such an intent too, so no incident shows this rule alone.
 #[test]
 fn the_decision_itself_refuses_a_bar_for_ten_minutes_after_one_of_an_earlier_boot() {
-    let armed =
-        BarFacts { armed_boot: Some(2), restarts: true, ..BarFacts::default() };
+    let armed = BarFacts { armed_boot: Some(2), restarts: true, ..BarFacts::default() };
     for (age, refusal) in [(599_999, Some(ReasonCode::PoweredOffRecently)), (600_000, None)] {
         let facts = BarFacts { earlier_send: Some(super::ms(age)), ..armed };
         assert_eq!(facts.refusal(Limits::PRODUCTION.loop_guard), refusal);

@@ -35,7 +35,7 @@ fn a_server_without_a_bmc_is_protected_and_recovered_within_65_s() {
     assert!(times.iter().all(|time| *time <= 65_000), "{times:?}");
     play_armed(no_bmc, |it| {
         let status = it.0.verdict().unwrap();
-        assert_eq!((status.level(), status.protected), (Level::Protected, 5), "{status:#?}");
+        assert_eq!((status.level, status.protected), (Level::Protected, 5), "{status:#?}");
         it.fault(DARK);
         it.step_until(RESTARTED_IN, |it| {
             assert!(!it.needs_person(), "{:?}", it.condition());
@@ -108,7 +108,7 @@ fn all_links_down_for_two_minutes_reset_and_move_nothing() {
                 it.within(26, Incident::is_as_before);
                 it.during(250, |it| it.is_as_before() && it.bars() == 0);
                 assert!(it.0.site.servers.iter().all(|server| server.power_off_requests == 0));
-                assert_eq!(it.0.verdict().unwrap().level(), Level::Protected);
+                assert_eq!(it.0.verdict().unwrap().level, Level::Protected);
             },
         );
     }

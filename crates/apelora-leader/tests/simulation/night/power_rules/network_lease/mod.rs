@@ -13,7 +13,6 @@ use std::cell::RefCell;
 use apelora_fencing::network_lease::Unarmed;
 use apelora_fencing::stored_rows::RecordStatus;
 use apelora_fencing::{ProofKind, ReasonCode};
-use apelora_status::OpenEnum;
 use apelora_status::network_lease::NetworkLeaseStatus;
 
 use super::{END, Fault, Incident, Site, VICTIM, ms, play};
@@ -95,7 +94,7 @@ impl Incident {
     }
 
     fn is_unarmed(&self, cause: Unarmed) -> bool {
-        self.lease_of(VICTIM).unarmed == Some(OpenEnum::Known(cause))
+        self.lease_of(VICTIM).unarmed == Some(cause)
     }
 
     fn has_reason(&self, reason: ReasonCode) -> bool {

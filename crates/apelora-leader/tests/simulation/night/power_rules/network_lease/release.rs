@@ -1,6 +1,5 @@
 //! When the leader releases a member, and how the roster changes.
 
-use apelora_fencing::ReasonCode;
 use apelora_fencing::network_lease::{Unarmed, ValveGap};
 use apelora_lease::Phase;
 
@@ -27,7 +26,7 @@ impl Incident {
 #[test]
 fn a_server_that_must_not_or_need_not_be_cut_off_is_released() {
     type Case = (Unarmed, u64, fn(&mut Incident));
-    let cases: [Case; 7] = [
+    let cases: [Case; 6] = [
         (Unarmed::DryRun, 12, |it| it.fault(Fault::Disable(END))),
         (Unarmed::PowerLocked, 12, |it| it.fault(Fault::Lock(END))),
         (Unarmed::PowerLocked, 12, |it| it.fault(Fault::DisablePowerOff)),
@@ -81,8 +80,6 @@ fn a_release_that_the_agent_has_not_confirmed_is_not_reported() {
         it.within(8, |it| it.lease_of(VICTIM).is_released);
     });
 }
-
-
 
 #[test]
 fn a_new_roster_closes_no_valve_and_protects_as_the_old_one_did() {
