@@ -125,15 +125,15 @@ class Lab:
         self.is_formed = True
 
     def create_database(self):
-        """The steps of docs/three-servers.md."""
+        """The steps that `apelora setup` takes for the database."""
         addresses = [self.address(host) for host in HOSTS]
         certificate = 'etc/mysql/apelora.pem'
         for host in HOSTS:
             if host == 1:
-                self.on(host, 'apelora-galera', 'init', *addresses)
+                self.on(host, 'apelora-galera', 'create-cluster', *addresses)
             else:
                 subprocess.run(['cp', '-p', self.files(1) / certificate, self.files(host) / certificate], check=True)
-                self.on(host, 'apelora-galera', 'join')
+                self.on(host, 'apelora-galera', 'join-cluster')
 
     def files(self, host):
         return self.folder / 'hosts' / f'h{host}'

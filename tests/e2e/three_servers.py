@@ -464,23 +464,23 @@ def one_is_lost():
         LAB.power_on(2, 3)
         time.sleep(10)
         assert not any(LAB.is_healthy(host) for host in (2, 3))
-        refused = LAB.on(2, 'apelora-galera', 'recover', code=1)
-        assert f'nothing is known of {LAB.address(1)}' in refused, refused
-        positions = [re.search(r'^\S+=\S+:\d+$', LAB.on(host, 'apelora-galera', 'position'), re.M)[0] for host in (2, 3)]
-        arguments = [*positions, '--lost', LAB.address(1)]
-        told = LAB.on(2, 'apelora-galera', 'recover', *arguments, code=None)
-        first, second = 2, 3
-        if 'has newer data' in told:
-            command = re.search(r'apelora-galera recover (.*)', told)[1].split()
-            first, second = 3, 2
-            told = LAB.on(3, 'apelora-galera', 'recover', *command)
+        for arguments, cause in (
+                (['recover'], "need 'recover --force'"),
+                (['position'], 'apelora config share'),
+                (['recover', '--force', f'{LAB.address(3)}=x:1'], 'apelora config share'),
+                (['join'], 'apelora host add'),
+                (['recover', '--force', '--lost', LAB.address(2)], 'is this host'),
+                (['recover', '--force', '--lost', LAB.address(9)], 'is no host of this database'),
+                (['recover', '--force', '--lost', LAB.address(3)], 'its database is running')):
+            refused = LAB.on(2, 'apelora-galera', *arguments, code=1)
+            assert cause in refused, refused
+        told = LAB.on(2, 'apelora-galera', 'recover', '--force', '--lost', LAB.address(1), limit=300)
         assert 'works' in told, told
-        LAB.on(second, 'systemctl', 'start', 'mariadb')
         # The lost host returns after all. Its old data do not.
         LAB.power_on(1)
         took = LAB.healthy()
     equal(len({tuple(LAB.sql(host, "SHOW GLOBAL STATUS LIKE 'wsrep_cluster_state_uuid'")) for host in HOSTS}), 1)
-    print(f'# h{first} had the newest data; all three healthy {took:.1f} s after the lost one returned; {load}')
+    print(f'# all three healthy {took:.1f} s after the lost one returned; {load}')
 
 
 def random_faults(minutes):

@@ -37,7 +37,7 @@ pub enum Admission {
 /// Decides about a start on the host `own`, whose data are at `position`, and which has saved `view`.
 ///
 /// `is_last` says that the node would start alone, as the last one to shut down. `waited` is the time since the first
-/// poll. `peers` is empty on a host without an agent.
+/// poll. `peers` is empty until `apelora setup` has started the agent.
 pub fn admit(
     own: IpAddr,
     record: &Record,

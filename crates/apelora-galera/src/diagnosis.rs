@@ -117,7 +117,7 @@ fn blocked(
             force("It may have the newest data, or may still be running the database alone.", missing)
         }
         Blocker::MissingHasNoGate => {
-            force("It may run an older Apelora, which would not back its data up when it returns.", missing)
+            force("Its agent was not running, so it may not back its data up when it returns.", missing)
         }
         Blocker::NotConfirmed(host) => force(&format!("{} was not given with --lost.", name(*host)), missing),
         Blocker::UnknownOutcome(host) => {
@@ -125,7 +125,7 @@ fn blocked(
         }
         Blocker::NoAgent(host) => run(
             format!(
-                "There is no automatic recovery, because the Apelora agent on {} is not running, is too old, or \
+                "There is no automatic recovery, because the Apelora agent on {} is not running or \
                  does not answer on TCP port 7385. Run this there. If that does not help, see `apelora-galera status` there.",
                 name(*host)
             ),

@@ -39,7 +39,6 @@ mod admission;
 mod diagnosis;
 mod position;
 mod record;
-pub mod recover;
 mod report;
 mod situation;
 pub mod start;

@@ -230,14 +230,6 @@ impl Record {
         (self.has_withdrawn, self.needs_precautions, self.is_joining) = (false, false, false);
     }
 
-    /// Hands the stopped node over to an operator's manual recovery, which overrides any consent.
-    pub fn withdraw(&mut self, own: IpAddr) {
-        self.end_consent(own);
-        (self.hold, self.has_withdrawn) = (None, true);
-        // No attempt that was proposed earlier may get this host's consent.
-        self.starts += 1;
-    }
-
     fn count_start(&mut self, view: Option<View>) {
         (self.is_joining, self.view_at_start, self.deferred_start) = (true, view, None);
         (self.hold, self.problem) = (None, None);

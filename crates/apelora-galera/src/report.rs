@@ -94,8 +94,6 @@ pub enum Answer {
     Report(Box<Report>),
     /// The host is running, but its agent is not, or is unreachable while its Galera port is open.
     NoAgent,
-    /// Its agent does not understand the request.
-    OldAgent,
     /// The host is unreachable.
     Silent,
 }
@@ -105,7 +103,7 @@ impl Answer {
     pub fn report(&self) -> Option<&Report> {
         match self {
             Self::Report(report) => Some(report),
-            Self::NoAgent | Self::OldAgent | Self::Silent => None,
+            Self::NoAgent | Self::Silent => None,
         }
     }
 }
@@ -162,7 +160,7 @@ impl Survey {
 
     /// Updates the set of hosts that are known to have a start gate.
     ///
-    /// A running host without a current agent may have lost its package. During an outage, it may only be booting.
+    /// A running host without an agent may have lost its package. During an outage, it may only be booting.
     pub fn update_gated_peers(&self, gated: &mut BTreeSet<IpAddr>) {
         let is_serving = matches!(self.own.node, Node::Serving(_));
         gated.retain(|host| {

@@ -123,7 +123,7 @@ fn check_participants(survey: &Survey, missing: &BTreeSet<IpAddr>) -> Result<Con
     for (&host, answer) in survey.peers.iter().filter(|(host, _)| !missing.contains(host)) {
         match answer {
             Answer::Silent => return Err(Blocker::NotConfirmed(host)),
-            Answer::NoAgent | Answer::OldAgent => return Err(Blocker::NoAgent(host)),
+            Answer::NoAgent => return Err(Blocker::NoAgent(host)),
             Answer::Report(_) => {}
         }
     }

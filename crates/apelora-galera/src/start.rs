@@ -7,8 +7,6 @@
 //! without this host: two clusters would be the result. So a host starts alone only once from the same position, and
 //! never because it was alone before the failure. The exception is a marked host whose list names no other.
 
-use std::fmt;
-
 /// What a host knows before its database starts.
 pub struct Facts<'a> {
     /// Galera's file with the position of the data, and the mark.
@@ -54,16 +52,6 @@ fn marked_position(grastate: &str) -> Option<String> {
     (has_data && field("safe_to_bootstrap:")? == "1").then(|| format!("{id}:{number}"))
 }
 
-impl fmt::Display for Start {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}", if self.forget_view { "forget-view" } else { "keep-view" })?;
-        match &self.alone_from {
-            Some(position) => write!(f, "alone {position}"),
-            None => f.write_str("wait"),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -78,25 +66,25 @@ mod tests {
     fn who_starts_alone() {
         let no_data = state(-1, 1).replace("0f6b", "0000-0000");
         for (name, grastate, members, started_alone, hosts, wanted) in [
-            ("stopped last", state(7, 1), 0, "", 3, "keep-view\nalone 0f6b:7"),
-            ("stopped last again", state(9, 1), 0, "0f6b:7", 3, "keep-view\nalone 0f6b:9"),
-            ("the mark was used before", state(7, 1), 0, "0f6b:7", 3, "keep-view\nwait"),
-            ("stopped earlier", state(7, 0), 0, "", 3, "keep-view\nwait"),
-            ("power failure of all", state(-1, 0), 3, "", 3, "keep-view\nwait"),
-            ("alone before a power failure", state(-1, 1), 1, "", 3, "forget-view\nwait"),
-            ("one of two, alone before a power failure", state(-1, 1), 1, "", 2, "forget-view\nwait"),
-            ("the list cannot be read", state(-1, 1), 1, "", 0, "forget-view\nwait"),
-            ("a new host", String::new(), 0, "", 3, "keep-view\nwait"),
-            ("a damaged file", "safe_to_bootstrap: 1\nuuid: 0f6b\n".to_owned(), 0, "", 3, "keep-view\nwait"),
-            ("the only host, stopped", state(7, 1), 0, "0f6b:7", 1, "keep-view\nalone 0f6b:7"),
-            ("the only host, crashed", state(-1, 1), 1, "0f6b:-1", 1, "forget-view\nalone 0f6b:-1"),
-            ("the only host, but another stopped later", state(7, 0), 0, "", 1, "keep-view\nwait"),
-            ("the only host, but it crashed among others", state(-1, 1), 2, "", 1, "keep-view\nwait"),
-            ("the only host, without data", no_data, 0, "", 1, "keep-view\nwait"),
+            ("stopped last", state(7, 1), 0, "", 3, (false, Some("0f6b:7"))),
+            ("stopped last again", state(9, 1), 0, "0f6b:7", 3, (false, Some("0f6b:9"))),
+            ("the mark was used before", state(7, 1), 0, "0f6b:7", 3, (false, None)),
+            ("stopped earlier", state(7, 0), 0, "", 3, (false, None)),
+            ("power failure of all", state(-1, 0), 3, "", 3, (false, None)),
+            ("alone before a power failure", state(-1, 1), 1, "", 3, (true, None)),
+            ("one of two, alone before a power failure", state(-1, 1), 1, "", 2, (true, None)),
+            ("the list cannot be read", state(-1, 1), 1, "", 0, (true, None)),
+            ("a new host", String::new(), 0, "", 3, (false, None)),
+            ("a damaged file", "safe_to_bootstrap: 1\nuuid: 0f6b\n".to_owned(), 0, "", 3, (false, None)),
+            ("the only host, stopped", state(7, 1), 0, "0f6b:7", 1, (false, Some("0f6b:7"))),
+            ("the only host, crashed", state(-1, 1), 1, "0f6b:-1", 1, (true, Some("0f6b:-1"))),
+            ("the only host, but another stopped later", state(7, 0), 0, "", 1, (false, None)),
+            ("the only host, but it crashed among others", state(-1, 1), 2, "", 1, (false, None)),
+            ("the only host, without data", no_data, 0, "", 1, (false, None)),
         ] {
             let gvwstate = &format!("my_uuid: e6f9\n#vwbeg\n{}#vwend\n", "member: e6f9 0\n".repeat(members));
             let start = decide(&Facts { grastate: &grastate, gvwstate, started_alone, hosts });
-            assert_eq!(start.to_string(), wanted, "{name}");
+            assert_eq!((start.forget_view, start.alone_from.as_deref()), wanted, "{name}");
         }
     }
 }

@@ -28,10 +28,10 @@ class OutageLab(Lab):
 
     def start(self):
         self.run("make", len(self.hosts), APELORA)
-        self.on(1, "apelora-galera", "init", *map(self.address, self.hosts))
+        self.on(1, "apelora-galera", "create-cluster", *map(self.address, self.hosts))
         for host in self.hosts[1:]:
             shutil.copy(self.files(1) / "etc/mysql/apelora.pem", self.files(host) / "etc/mysql")
-            self.on(host, "apelora-galera", "join")
+            self.on(host, "apelora-galera", "join-cluster")
         for host in self.hosts:
             self.receivers.append(self.receive_on(host))
             self.on(host, "systemctl", "enable", "--now", "apelora-server")

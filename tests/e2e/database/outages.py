@@ -176,7 +176,8 @@ def a_stopped_database_or_agent_prevents_a_recovery(lab):
     lab.power_on(*lab.hosts)
     lab.on(3, "systemctl", "stop", "apelora-agent")
     diagnosed(lab, 1, f"agent on h3 ({lab.address(3)}) is not running")
-    lab.on(2, "apelora-galera", "position")
+    # A node that waits for others does not react to SIGTERM.
+    lab.on(2, "sh", "-c", "systemctl stop --no-block mariadb; systemctl kill --signal=KILL mariadb; systemctl stop mariadb")
     lab.on(3, "systemctl", "start", "apelora-agent")
     diagnosed(lab, 1, f"MariaDB is stopped on h2 ({lab.address(2)})")
     time.sleep(30)
@@ -186,7 +187,7 @@ def a_stopped_database_or_agent_prevents_a_recovery(lab):
     finish(lab)
 
 
-def a_consent_survives_a_reboot_and_blocks_a_manual_recovery(lab):
+def a_consent_survives_a_reboot_until_an_order(lab):
     shut_down_without_quorum(lab)
     lab.power_on(*lab.hosts)
     chosen = poll(lambda: next((h for h in lab.hosts if lab.record(h)["consent"]), None), 120, "a proposal")
@@ -198,7 +199,6 @@ def a_consent_survives_a_reboot_and_blocks_a_manual_recovery(lab):
     bound = next(host for host in rest if lab.record(host)["consent"])
     lab.power_on(*rest)
     command = diagnosed(lab, bound, "whose outcome is unknown")["command"]
-    assert "has consented" in lab.on(bound, "apelora-galera", "position", code=1)
     lab.on(bound, *command.split())
     wait_until_works(lab, rest)
     finish(lab, missing=[chosen])
@@ -240,13 +240,6 @@ def the_last_host_looks_for_a_cluster_if_there_are_no_agents(lab):
     poll(lambda: ":4567" in lab.on(1, "ss", "-Hltn"), 60, "h1 is waiting")
     lab.power_on(3)
     finish(lab)
-    # It finds the database that was recovered without it, and joins that.
-    shut_down_in_order(lab, [1, 2, 3])
-    lab.power_on(1, 2)
-    first, second = (re.search(r"(?m)^\S+=\S+:\d+$", lab.on(host, "apelora-galera", "position"))[0] for host in (1, 2))
-    lab.on(2, "apelora-galera", "recover", first, second, "--lost", lab.address(3))
-    lab.on(1, "systemctl", "start", "mariadb")
-    assert finish(lab, missing=[3]) > 0
     for host in lab.hosts:
         lab.on(host, "systemctl", "enable", "--now", "apelora-agent")
 
@@ -257,7 +250,7 @@ LONG = [
     a_power_cut_is_recovered_without_one_host,
     the_setting_leaves_a_missing_host_to_the_operator,
     a_stopped_database_or_agent_prevents_a_recovery,
-    a_consent_survives_a_reboot_and_blocks_a_manual_recovery,
+    a_consent_survives_a_reboot_until_an_order,
     a_host_that_was_only_cut_off_saves_its_data,
     a_host_of_a_different_recovery_is_not_overwritten,
     the_last_host_looks_for_a_cluster_if_there_are_no_agents,

@@ -21,7 +21,7 @@ def wait_until_healthy(lab, *hosts):
 
 def join(lab, host, through):
     shutil.copy(lab.files(through) / PEM, lab.files(host) / PEM)
-    return lab.on(host, "apelora-galera", "join")
+    return lab.on(host, "apelora-galera", "join-cluster")
 
 
 def kept(lab, host):
@@ -107,9 +107,9 @@ def hosts_join_again(lab):
     set_hosts(lab, 1, 1, 3)
     lab.on(3, "mariadb", "-e", "CREATE DATABASE mine")
     shutil.copy(lab.files(1) / PEM, lab.files(3) / PEM)
-    assert "other databases (mine)" in lab.on(3, "apelora-galera", "join", code=1)
+    assert "other databases (mine)" in lab.on(3, "apelora-galera", "join-cluster", code=1)
     lab.on(3, "mariadb", "-e", "DROP DATABASE mine; CREATE DATABASE test; CREATE TABLE test.mine (id INT PRIMARY KEY)")
-    assert "other databases (test)" in lab.on(3, "apelora-galera", "join", code=1)
+    assert "other databases (test)" in lab.on(3, "apelora-galera", "join-cluster", code=1)
     lab.on(3, "mariadb", "-e", "DROP TABLE test.mine")
     join(lab, 3, through=1)
     wait_until_healthy(lab, 1, 3)
@@ -122,7 +122,6 @@ def hosts_join_again(lab):
 
 
 def waiting_host_leaves(lab):
-    # The next case recovers from h1, so h2 must not have newer data.
     lab.run("off", 2)
     lab.run("off", 1, 3)
     # A host that remembers a recovery would wait in its start gate, before MariaDB runs.
@@ -134,14 +133,15 @@ def waiting_host_leaves(lab):
     # A database of the same name that is not the one that was left.
     lab.on(3, "mariadb", "-e", "DROP DATABASE apelora; CREATE DATABASE apelora")
     shutil.copy(lab.files(1) / PEM, lab.files(3) / PEM)
-    assert "other databases (apelora)" in lab.on(3, "apelora-galera", "join", code=1)
+    assert "other databases (apelora)" in lab.on(3, "apelora-galera", "join-cluster", code=1)
 
 
 def no_start_without_the_program(lab):
     """h1 may start alone, but only if the program says so."""
     lab.run("on", 1, 2)
-    position = re.search(r"^\S+=\S+:\d+$", lab.on(2, "apelora-galera", "position"), re.M)[0]
-    lab.on(1, "apelora-galera", "recover", position, "--lost", lab.address(3))
+    lab.on(1, "apelora-galera", "recover", "--force", "--lost", lab.address(3), limit=300)
+    poll(lambda: "2 of 3 hosts" in lab.on(2, "apelora-galera", "status", code=None), 120, "h2 has joined")
+    lab.on(2, "systemctl", "stop", "mariadb")
     lab.on(1, "systemctl", "stop", "mariadb")
     permission = lab.files(1) / "run/apelora-galera.env"
     broken = "mount --bind /bin/false /run/bin/apelora && apelora-galera before-start"

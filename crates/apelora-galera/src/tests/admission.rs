@@ -165,13 +165,10 @@ fn recoveries_in_a_restored_backup_are_not_part_of_the_lineage() {
 }
 
 #[test]
-fn peer_counts_as_gated_until_a_serving_host_sees_it_without_a_current_agent() {
-    for (answer, is_serving, wanted) in [
-        (Answer::Silent, true, true),
-        (Answer::NoAgent, true, false),
-        (Answer::OldAgent, true, false),
-        (Answer::OldAgent, false, true),
-    ] {
+fn peer_counts_as_gated_until_a_serving_host_sees_it_without_an_agent() {
+    for (answer, is_serving, wanted) in
+        [(Answer::Silent, true, true), (Answer::NoAgent, true, false), (Answer::NoAgent, false, true)]
+    {
         let mut site = Site::after_power_cut(&[7, 7, 7]);
         if is_serving {
             serve(&mut site, "x", 7);

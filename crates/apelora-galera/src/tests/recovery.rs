@@ -189,7 +189,6 @@ fn reachable_host_can_block_a_recovery() {
         |_| {},
         &[
             (|site| site.answer(3, Answer::NoAgent), Blocker::NoAgent(host(3)), RESTART_AGENT),
-            (|site| site.answer(3, Answer::OldAgent), Blocker::NoAgent(host(3)), RESTART_AGENT),
             (
                 |site| site.report(3).node = Node::Stopped,
                 Blocker::Stopped(host(3)),

@@ -5,7 +5,7 @@
 //! Random walks cover many events, and five hosts.
 //!
 //! Not modelled: interrupted state transfers, failed backups, lost disks, one-way partitions, changes of the host list,
-//! the manual recovery without agents, and a power cut that reverts Galera's last write of its files. The last node to
+//! and a power cut that reverts Galera's last write of its files. The last node to
 //! shut down starts alone at once, whereas the real gate may first look for a cluster (`Record::has_found_no_cluster`).
 
 mod agent;

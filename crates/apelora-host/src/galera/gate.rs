@@ -41,9 +41,9 @@ struct Gate<'a> {
     log: &'a dyn Fn(&str),
 }
 
-/// Waits until MariaDB may start. `is_manual` says that an operator's command has prepared a bootstrap.
-pub fn run(galera: &Galera, is_manual: bool, log: &dyn Fn(&str)) -> Result<Start, CommandError> {
-    if is_manual {
+/// Waits until MariaDB may start. `is_new_cluster` says that `apelora setup` is creating the database.
+pub fn run(galera: &Galera, is_new_cluster: bool, log: &dyn Fn(&str)) -> Result<Start, CommandError> {
+    if is_new_cluster {
         galera.update(Record::bootstrap)?;
         return Ok(Start::Bootstrap);
     }

@@ -1,81 +1,24 @@
-//! The steps of an operator's commands: `apelora-galera position`, `recover`, `rejoin` and `status`.
+//! The steps of an operator's commands: `apelora-galera recover`, `rejoin` and `status`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::net::IpAddr;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use apelora_galera::{
-    Attempt, Diagnosis, History, Node, Order, Position, Situation, Survey, describe_rival, diagnose,
-};
+use apelora_galera::{Diagnosis, History, Node, Order, Situation, Survey, describe_rival, diagnose};
 
-use super::data_directory::DataDirectory;
 use super::node::ORDER;
-use super::peers::Peers;
-use super::{Galera, bootstrap, create_public_directory, private_server};
+use super::peers::{Peers, is_any_node_running};
+use super::{Galera, create_public_directory};
 use crate::command_error::CommandError;
 use crate::local::files::at;
 use crate::local::programs::{self, MARIADB};
-use crate::system;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// For how long an ordered recovery may be blocked before the command gives up. MariaDB's start takes a moment.
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(20);
-const MANUAL_STEPS: &str =
-    "Run `apelora-galera position` on each remaining host, and give the lines to `apelora-galera recover`";
-
-/// Fails if this host has consented to an automatic recovery, which a manual one could duplicate.
-pub fn check_consent(galera: &Galera) -> Result<(), CommandError> {
-    refuse_consent(galera.record()?.consent.map(|consent| consent.attempt.host))
-}
-
-fn refuse_consent(proposer: Option<IpAddr>) -> Result<(), CommandError> {
-    proposer.map_or(Ok(()), |proposer| {
-        Err(CommandError::escaped(format_args!(
-            "this host has consented to an automatic recovery by {proposer}, which may be running the database. See \
-             `apelora-galera status`. Add --force only if {proposer} is powered off, or its MariaDB is stopped"
-        )))
-    })
-}
-
-/// Records that another host may be bootstrapped from this stopped node's position.
-///
-/// The node can then no longer form a primary component from its saved view, or prove anything with it.
-pub fn withdraw(galera: &Galera, is_forced: bool) -> Result<(), CommandError> {
-    private_server::end_leftover(&DataDirectory::find()?)?;
-    if is_forced {
-        galera.discard_damaged_record()?;
-    }
-    galera.update(|record| {
-        refuse_consent(record.consent.as_ref().filter(|_| !is_forced).map(|consent| consent.attempt.host))?;
-        // The only host has nobody to withdraw for, and must still start alone.
-        if galera.hosts.len() > 1 || record.consent.is_some() {
-            record.withdraw(galera.address);
-        }
-        Ok(())
-    })?
-}
-
-/// Prepares the stopped node for the bootstrap of `apelora-galera recover`.
-pub fn prepare_bootstrap(
-    galera: &Galera,
-    position: Position,
-    lost: BTreeSet<IpAddr>,
-) -> Result<(), CommandError> {
-    let directory = DataDirectory::find()?;
-    let data = directory.measure()?;
-    let attempt = Attempt {
-        id: u64::from_le_bytes(system::random()?),
-        host: galera.address,
-        position: data.as_ref().map_or(position, |data| data.position.clone()),
-        participants: BTreeMap::new(),
-        missing: lost,
-        is_forced: true,
-    };
-    bootstrap::prepare(galera, &directory, &attempt, data.as_ref())
-}
 
 /// Lets this host accept the data of a cluster that has been through a different recovery. The gate still backs it up.
 pub fn forget_history(galera: &Galera) -> Result<(), CommandError> {
@@ -113,8 +56,14 @@ pub fn order(
     lost: BTreeSet<IpAddr>,
     progress: &dyn Fn(&str),
 ) -> Result<String, CommandError> {
-    let no_agent = || CommandError::escaped(format_args!("this host's agent is not running. {MANUAL_STEPS}"));
-    let peers = Peers::of(galera)?.ok_or_else(no_agent)?;
+    check_lost(galera, &lost)?;
+    let no_agent =
+        || CommandError::escaped("this host's agent does not answer. Run: systemctl restart apelora-agent");
+    let peers = Peers::of(galera)?.ok_or_else(|| {
+        CommandError::escaped(
+            "this host has no shared configuration, and therefore no agent. Finish `apelora setup`",
+        )
+    })?;
     let first = survey(galera, &peers)?.ok_or_else(no_agent)?;
     if let Some(host) = first.serving() {
         return Err(CommandError::escaped(format_args!(
@@ -146,6 +95,23 @@ pub fn order(
             None => return Err(no_agent()),
         }
     }
+}
+
+/// Fails unless each of the `lost` hosts is another host of the database, whose MariaDB does not answer.
+fn check_lost(galera: &Galera, lost: &BTreeSet<IpAddr>) -> Result<(), CommandError> {
+    for &host in lost {
+        let problem = if host == galera.address {
+            "is this host"
+        } else if !galera.hosts.contains(&host) {
+            "is no host of this database; see `apelora-galera status`"
+        } else if is_any_node_running([host])? {
+            "is not lost, because its database is running. Power it off, or leave it out of --lost"
+        } else {
+            continue;
+        };
+        return Err(CommandError::escaped(format_args!("{host} {problem}")));
+    }
+    Ok(())
 }
 
 /// Writes the order, which counts for as long as the returned file stays open.

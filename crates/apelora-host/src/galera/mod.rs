@@ -1,7 +1,7 @@
 //! This host's node of the replicated database. The crate `apelora-galera` has the decisions, and describes the protocol.
 //!
 //! The agent only reads MariaDB's state, changes the record and kills MariaDB. Everything that touches the data
-//! runs in the [`gate`], inside MariaDB's unit, or in an operator's [`manual`] command.
+//! runs in the [`gate`], inside MariaDB's unit. [`manual`] has an operator's commands.
 
 mod bootstrap;
 mod data_directory;
@@ -77,12 +77,8 @@ impl Galera {
     pub(crate) fn record(&self) -> Result<Record, CommandError> {
         let path = self.path(RECORD);
         let Some(json) = optional(fs::read(&path)).map_err(at(&path))? else { return Ok(Record::default()) };
-        serde_json::from_slice(&json).map_err(|error| {
-            at(&path)(format!(
-                "it is damaged ({error}). If the database works on another host, run `apelora-galera rejoin`. Otherwise \
-                 run `apelora-galera position --force`, and then `systemctl start --no-block mariadb`"
-            ))
-        })
+        serde_json::from_slice(&json)
+            .map_err(|error| at(&path)(format!("it is damaged ({error}). Run `apelora-galera rejoin`")))
     }
 
     /// Changes the record under a lock. The change is durable when this returns.

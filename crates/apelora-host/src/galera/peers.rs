@@ -125,8 +125,6 @@ async fn poll_agent(link: &Link, host: &Host) -> Answer {
     };
     match timeout(SHORT, exchange).await {
         Ok(Ok(Ok(Some(report)))) => Answer::Report(Box::new(report)),
-        // An agent closes the connection after a request that it cannot parse.
-        Ok(Err(_)) => Answer::OldAgent,
         _ => Answer::NoAgent,
     }
 }

@@ -27,6 +27,12 @@ WHY_NO_WRITES = f"""
 """
 CERTIFICATE = "/etc/mysql/apelora.pem"
 RECOVERY_STATE = "/var/lib/apelora-galera/recovery.json"
+HALT_DATABASE = "systemctl stop --no-block mariadb; systemctl kill --signal=KILL mariadb || true; systemctl stop mariadb"
+BOOTSTRAP_DATABASE = """
+    sed -i 's/^safe_to_bootstrap: 0/safe_to_bootstrap: 1/' "$(mariadbd --verbose --help | sed -n 's/^datadir  *//p')grastate.dat"
+    touch /run/apelora-galera.bootstrap
+    systemctl start mariadb
+"""
 CREATE_NODE = """python3 -c '
 import urllib.request
 headers = {"Content-Type": "application/json", "X-OpenStack-Ironic-API-Version": "1.115"}
@@ -46,18 +52,18 @@ class Site:
         self.expect_return("the start")
 
     def create_database(self) -> None:
-        """The steps of docs/three-servers.md."""
+        """The steps that `apelora setup` takes for the database."""
         first, *others = self.hosts
         in_parallel(lambda host: host.shell("systemd-tmpfiles --create apelora.conf"), self.hosts)
-        first.shell(f"apelora-galera init {' '.join(map(ipv4, network.MEMBERS))}")
+        first.shell(f"apelora-galera create-cluster {' '.join(map(ipv4, network.MEMBERS))}")
         for host in others:
-            host.shell(f"echo '{first.read(CERTIFICATE)}' >{CERTIFICATE}; apelora-galera join")
+            host.shell(f"echo '{first.read(CERTIFICATE)}' >{CERTIFICATE}; apelora-galera join-cluster")
 
     def recover_database(self) -> None:
-        """The steps of docs/three-servers.md. All hosts must have the same data."""
+        """Stands in for the host agents, which this lab lacks. All hosts must have the same data."""
         first, *others = self.hosts
-        positions = in_parallel(lambda host: host.shell("apelora-galera position").splitlines()[0], self.hosts)
-        first.shell(f"apelora-galera recover {' '.join(positions[1:])}")
+        in_parallel(lambda host: host.shell(HALT_DATABASE), self.hosts)
+        first.shell(BOOTSTRAP_DATABASE)
         for host in others:
             host.shell("systemctl start mariadb")
 
@@ -178,7 +184,7 @@ def cut_shutdown(lab: Lab) -> None:
         in_parallel(Container.power_on, site.hosts)
         in_parallel(site.expect_writing, site.hosts)
         lab.leader.wait_for(network.MEMBERS, is_armed, "all members are armed without the database")
-        lab.note("all write to Ceph and are armed; a person starts the database")
+        lab.note("all write to Ceph and are armed; the database is bootstrapped")
         # With or without the lease, Galera forgets its last majority when it is stopped without one.
         site.recover_database()
 

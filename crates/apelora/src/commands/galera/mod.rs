@@ -4,7 +4,7 @@
 //! MariaDB does not start.
 //!
 //! * `set-hosts` changes only the list that a host uses at its next start: Galera's majority counts the
-//!   connected hosts. A `join` backs up and replaces the database that `leave` left, and no other.
+//!   connected hosts. A join backs up and replaces the database that `leave` left, and no other.
 //! * A host cannot start without the script after all hosts have stopped. So the package's removal keeps a
 //!   copy of the script in `/var/lib/apelora-galera`, and the purge runs its `leave`.
 //! * The watchdog exists because, in Galera 26.4.23, a host that has just joined can send an incomplete state
@@ -12,7 +12,7 @@
 
 use std::io;
 
-use apelora_galera::{Position, recover, start, watchdog};
+use apelora_galera::watchdog;
 
 use crate::cli::GaleraCommand;
 use crate::command_error::CommandError;
@@ -25,42 +25,18 @@ use crate::printable::printable;
 pub(super) fn run(command: GaleraCommand, environment: &EnvVars) -> Result<(), CommandError> {
     let galera = || Galera::required(&Installation::new(environment));
     let answer = match command {
-        GaleraCommand::Start { data, started_alone, hosts } => start::decide(&start::Facts {
-            grastate: &read(&data.join("grastate.dat"))?,
-            gvwstate: &read(&data.join("gvwstate.dat"))?,
-            started_alone: read(&started_alone)?.trim(),
-            hosts,
-        })
-        .to_string(),
         GaleraCommand::Watch { data, interval, memory } => {
             let status = io::read_to_string(io::stdin())?;
             let state = watchdog::state(&status, &read(&data.join("grastate.dat"))?);
             let (action, memory) = watchdog::decide(&watchdog::Memory::parse(&memory), state, interval);
             format!("{action}\n{memory}")
         }
-        GaleraCommand::Recover { hosts, own, running, position, force, arguments } => {
-            let answer = || {
-                if force && recover::needs_agents(&hosts, &own, &running, &arguments)? {
-                    return Ok("order".to_owned());
-                }
-                let known = recover::check(&hosts, &own, &running, &arguments)?;
-                position.map_or(Ok("go-on".to_owned()), |ours| Ok(known.decide(&ours)?.to_string()))
-            };
-            answer().unwrap_or_else(|reason: String| format!("refuse {reason}"))
-        }
-        GaleraCommand::Gate { manual } => match gate::run(&galera()?, manual, &print_message)? {
+        GaleraCommand::Gate { new_cluster } => match gate::run(&galera()?, new_cluster, &print_message)? {
             Start::Bootstrap => "bootstrap".to_owned(),
             Start::Join => "join".to_owned(),
         },
         GaleraCommand::BeforeStop => return joined::before_stop(&galera()?),
         GaleraCommand::Settle => return joined::settle(&galera()?),
-        GaleraCommand::CheckConsent => return manual::check_consent(&galera()?),
-        GaleraCommand::Withdraw { force } => return manual::withdraw(&galera()?, force),
-        GaleraCommand::PrepareBootstrap { position, lost } => {
-            let position = Position::parse(&position)
-                .ok_or_else(|| CommandError::usage(format_args!("'{position}' is no position")))?;
-            return manual::prepare_bootstrap(&galera()?, position, lost.into_iter().collect());
-        }
         GaleraCommand::Order { lost } => {
             let host = manual::order(&galera()?, lost.into_iter().collect(), &print_message)?;
             format!(

@@ -124,7 +124,12 @@ impl Work<'_> {
             Step::CreateGalera(hosts) => {
                 files.change_settings(|settings| settings.set_variable(DATABASE_URL, None))?;
                 let replace = State(files).has_left().then_some("--replace");
-                run(command(&[GALERA, "init"]).args(replace).args(hosts.iter().map(ToString::to_string)), "")
+                run(
+                    command(&[GALERA, "create-cluster"])
+                        .args(replace)
+                        .args(hosts.iter().map(ToString::to_string)),
+                    "",
+                )
             }
             Step::UseDatabase(url) => {
                 files.change_settings(|settings| settings.set_variable(DATABASE_URL, Some(url)))

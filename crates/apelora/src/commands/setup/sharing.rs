@@ -187,7 +187,7 @@ pub(super) fn join_galera(files: &Files) -> Result<(), CommandError> {
             files.write(&files.installation.root().join(GALERA_PEM), pem.as_bytes(), Readers::Nobody)?;
             // `apelora-galera` refuses a host that names a database.
             files.change_settings(|settings| settings.set_variable(DATABASE_URL, None))?;
-            programs::run(&mut command(&[GALERA, "join"]), "")
+            programs::run(&mut command(&[GALERA, "join-cluster"]), "")
         }
         _ => {
             // This host may have another address now.
