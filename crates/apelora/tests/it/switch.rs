@@ -9,9 +9,8 @@ use crate::status::await_status;
 #[test]
 fn a_running_worker_follows_enable_and_disable() {
     let cluster = Cluster::start();
-    let file = cluster.server.dir.path().join("worker.toml");
-    std::fs::write(&file, "dry_run = true\n").unwrap();
-    let worker = cluster.worker(&["--config", file.to_str().unwrap()]);
+    cluster.server.ok(&["disable"]);
+    let worker = cluster.worker(&[]);
     await_status(
         &cluster,
         1,
@@ -25,11 +24,6 @@ fn a_running_worker_follows_enable_and_disable() {
     let enabled = cluster.server.ok(&["enable"]).out;
     assert!(enabled.starts_with("HA is enabled.\n\n") && !enabled.contains("dry run"), "{enabled}");
     await_status(&cluster, 0, &["4 of 4 servers are protected."]);
-    let settings = cluster.server.ok(&["settings", "show"]).out;
-    assert!(
-        settings.contains("`apelora enable` overrides this worker's own setting dry_run = 1"),
-        "{settings}"
-    );
     let again = cluster.server.ok(&["enable", "--format", "json"]).json();
     assert_eq!((&again["changed"], &again["leader_follows"]), (&json!(false), &json!(true)));
 
@@ -39,7 +33,7 @@ fn a_running_worker_follows_enable_and_disable() {
     until(|| cluster.server.ok(&["member", "list"]).out.contains("until `apelora enable`"));
     let rows =
         cluster.server.ok(&["audit", "list", "--action", "cluster.disabled", "--format", "json"]).json();
-    assert!(rows.as_array().unwrap().len() == 1 && rows.to_string().contains("new switches"), "{rows}");
+    assert!(rows.as_array().unwrap().len() == 2 && rows.to_string().contains("new switches"), "{rows}");
     cluster.stop(worker);
 
     let restored = cluster.server.run(&["db", "restored", "--after-failover"]).out;

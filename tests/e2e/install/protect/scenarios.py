@@ -1,8 +1,8 @@
 """Follows docs/protect.md word by word on three hosts with real Incus, then cuts a host off and waits for the message.
 
 A lab's scenarios, each SCENARIO[:JOB,...], run one after the other on one cluster, the page first. `whole-page` goes on
-after the repair. setup.py has `flags`, `outside` and `database`, upgrade.py has `upgrade`,
-outage.py has `site-outage`, and strict.py has `strict`.
+after the repair. setup.py has `flags`, `outside` and `database`, upgrade.py has those
+that begin with `upgrade` and need a lab of their own, outage.py has `site-outage`, and strict.py has `strict`.
 `year-servers` (servers.py) and `year-changes` (changes.py) go on with the installation that they find,
 or make one. They change the cluster's members, so no other scenario can follow them. `lease` (lease.py) makes
 an installation without BMCs, and must be last too. So must `restore` (restore.py), which loses all hosts,
@@ -42,7 +42,7 @@ from install.protect.setup import (
     wait,
 )
 from install.protect.strict import strict
-from install.protect.upgrade import upgrade
+from install.protect.upgrade import crash, upgrade
 
 
 class Reader:
@@ -171,6 +171,8 @@ ALL = {
     "page": functools.partial(cases_of_the_page, whole=False),
     "whole-page": functools.partial(cases_of_the_page, whole=True),
     "upgrade": upgrade,
+    "upgrade-crash-before": functools.partial(crash, is_after_switch=False),
+    "upgrade-crash-after": functools.partial(crash, is_after_switch=True),
     "site-outage": site_outage,
     "strict": strict,
     "lxd": lxd.after_the_page,

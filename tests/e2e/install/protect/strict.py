@@ -39,13 +39,13 @@ def connect_to_the_cluster(host: Host) -> None:
 def hosts_are_set_up_manually(lab: Lab) -> None:
     install_with_outside_database(lab, "secret")
     url = f"APELORA_DATABASE_URL=mysql://apelora:secret@{lab.hosts[OUTSIDE].address}/apelora\n"
-    settings = 'dry_run = true\nauth_strategy = "http_basic"\nhttp_basic_user_file = "/etc/apelora/users"\n'
+    settings = 'auth_strategy = "http_basic"\nhttp_basic_user_file = "/etc/apelora/users"\n'
     for host in lab.members:
         host.run("tee -a /etc/apelora/server.env /etc/apelora/worker.env", url)
         host.run(f"cat >>{SETTINGS}", settings)
         host.run(f"apelora user add {ADMIN} --role administrator <password")
         connect_to_the_cluster(host)
-    lab.members[0].run("apelora db upgrade")
+    lab.members[0].run("apelora db upgrade && apelora disable")
     for host in lab.members:
         host.run("systemctl enable --now apelora-server apelora-worker")
         host.run(f"apelora login http://127.0.0.1:6385 --user {ADMIN} <password")

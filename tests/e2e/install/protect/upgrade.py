@@ -1,117 +1,241 @@
-"""The scenario `upgrade` of scenarios.py: an installation from join files begins to share one configuration.
+"""The upgrade scenarios of scenarios.py, on three servers under the network lease.
 
-scripts/suites/protect builds the package that makes it.
+scripts/suites/protect builds the package of the last release, and a later one with a higher version and a migration.
 """
 
+import itertools
+import json
+import pathlib
+import threading
 import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 from harness import ROOT, equal
-from incus_cluster import MEMBERS
 
-from install.protect.lab import Lab
-from install.protect.leaks import password_of, passwords_stay_private
-from install.protect.operator import (
-    accounts,
-    all_are_protected,
-    all_have_one_version,
-    database_has,
-    logs_in,
-    one_change,
-    soon,
-    tokens,
-)
-from install.protect.setup import (
-    ADMIN,
-    ADMIN_PASSWORD,
-    SETUP,
-    Cases,
-    add_bmc,
-    install,
-    named,
-    repeating_changes_nothing,
-    state,
-    wait,
-)
-from install.protect.year import CUT, titled
+from install.protect.lab import RECEIVER, Host, Lab
+from install.protect.lease import YES, kill
+from install.protect.lease_site import Site
+from install.protect.operator import tokens
+from install.protect.power import Server
+from install.protect.setup import SETUP, Cases, findings, install, named, verdict, wait
 
-# Longer than a shared change takes to arrive.
-UNSHARED = 12
+LATER = "99.0.0"
+APT = "apt-get install -y -o Dpkg::Options::=--force-confold ./new.deb"
+STOP = "systemctl stop apelora-worker apelora-server"
+SHARED = "/var/lib/apelora-agent/configuration.json"
+LEASE_ROW = "SELECT name, expires_at > @@timestamp * 1000000, holder FROM apelora_leader_lease"
+# The longest time without a leader, in seconds.
+PAUSE = 60
+
+
+def package(name: str) -> pathlib.Path:
+    found = next((ROOT / f".work/deb-{name}").glob("*.deb"), None)
+    assert found, f"the {name} package is missing; run scripts/test --full --prepare protect"
+    return found
+
+
+def upgrade_host(host: Host, to: pathlib.Path) -> None:
+    host.put("new.deb", to.read_bytes())
+    shown = host.run(APT)
+    assert "1 upgraded" in shown and "WARNING" not in shown, shown
+
+
+def lease_row(host: Host) -> list[str]:
+    """The active version, 1 if a worker leads, and that worker. Empty while this host has no database."""
+    return host.attempt(f"mariadb -N -e '{LEASE_ROW}' apelora").stdout.split()
+
+
+def has_switched(host: Host) -> bool:
+    return lease_row(host)[:1] == [LATER]
+
+
+def holds(host: Host) -> list[str]:
+    listed = json.loads(host.run("apelora node maintenance list rack1-n1 --format json"))
+    return [entry["reason"] for entry in listed]
+
+
+def stands_by(host: Host) -> bool:
+    return host.run("systemctl show --value --property=StatusText apelora-server apelora-worker").count("Standing by") == 2
+
+
+def set_up(lab: Lab, first_package: pathlib.Path | None) -> Site:
+    install(lab, lab.members, first_package)
+    site = Site.of(lab)
+    first, *others = lab.members
+    printed = tokens(first.run(SETUP))
+    for host in others:
+        host.run(f"apelora setup --yes --join {printed[host.name]}")
+    first.run(f"apelora notify add ntfy https://{RECEIVER}/upgrade")
+    first.run("apelora config set bmc_allow_lab 1")
+    first.type("apelora network-lease enable", YES)
+    first.attempt("apelora enable")
+    site.all_are_armed()
+    first.run("apelora node create --driver fake-hardware --name rack1-n1")
+    add_hold(first, "before")
+    return site
+
+
+def add_hold(host: Host, reason: str) -> None:
+    host.run(f"apelora hold add rack1-n1 --reference {reason} --reason {reason}")
+
+
+def reboot(site: Site, server: Server) -> None:
+    """The server's container is moved away first, as for any planned reboot."""
+    writer = site.writers.pop(server.name)
+    writer.stop()
+    site.lab.cluster.ask("DELETE", f"/1.0/instances/{writer.name}")
+    server.host.attempt("reboot")
+    server.wait_until_off()
+    server.boot()
+    site.incus_is_whole()
+    site.all_are_armed()
+
+
+@contextmanager
+def short_pause(host: Host) -> Iterator[None]:
+    """Watches the leader lease through a host that stays up. A lease of the previous version does not count."""
+    done, led_at = threading.Event(), [time.time()]
+
+    def watch() -> None:
+        leaders: dict[str, str] = {}
+        while not done.wait(0.5):
+            match lease_row(host):
+                case [version, "1", holder] if leaders.setdefault(holder, version) == version:
+                    led_at.append(time.time())
+
+    thread = threading.Thread(target=watch, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        done.set()
+        thread.join()
+    pause = max(later - earlier for earlier, later in itertools.pairwise([*led_at, time.time()]))
+    print(f"# no worker led for {pause:.0f} s")
+    assert pause <= PAUSE, f"no worker led for {pause:.0f} s"
+
+
+def all_run_the_later_version(lab: Lab, *reasons: str) -> Callable[[], None]:
+    def all_run_the_later_version_and_no_hold_is_lost() -> None:
+        Site.of(lab).all_are_armed()
+        for host in lab.members:
+            wait(lambda host=host: "other_version" not in findings(host) and not stands_by(host), f"{host.name} acts")
+            equal(holds(host), list(reasons), host.name)
+        first = lab.members[0]
+        first.run("mariadb -e 'SELECT * FROM apelora_later' apelora")
+        rows = json.loads(first.run("apelora audit list --action database.upgraded --format json"))
+        (evidence,) = (row["evidence"] for row in rows if row["evidence"]["version"] == LATER)
+        lab.hosts[evidence["host"]].run(f"gzip --test {evidence['backup']}")
+
+    return all_run_the_later_version_and_no_hold_is_lost
 
 
 def upgrade(lab: Lab) -> Cases:
     first, second, third = lab.members
-    printed: dict[str, str] = {}
 
-    def the_earlier_package_protects_the_cluster() -> None:
-        earlier = next((ROOT / ".work/deb-fe4947ef").glob("*.deb"), None)
-        assert earlier, "the earlier package is missing; run scripts/test --full --prepare protect"
-        install(lab, lab.members, earlier)
-        first.run(SETUP)
-        for member in MEMBERS:
-            add_bmc(first, member)
-        for host in second, third:
-            first.run(f"scp /etc/apelora/join.json {host.name}:")
-            host.run("apelora setup --yes --join /root/join.json")
-        first.run("apelora enable")
-        third.run("apelora user add leaver --role administrator", password_of("leaver"))
-        all_are_protected(lab)
-        soon(lambda: logs_in(third, "leaver", password_of("leaver")) == 200, "the account works")
+    def the_released_package_protects_the_cluster() -> None:
+        set_up(lab, package("released"))
+        first.run("grep dry_run /etc/apelora/apelora.toml")
 
-    def the_upgrade_keeps_it_protected() -> None:
-        asked = lab.bmcs.asked()
+    def the_package_refuses_a_running_worker_and_a_database_without_agents() -> None:
+        first.put("new.deb", lab.package.read_bytes())
+        refused = first.attempt(APT)
+        assert refused.returncode != 0 and STOP in refused.stdout + refused.stderr, refused
+        refused = first.attempt(f"mv {SHARED} shared; dpkg --install new.deb; code=$?; mv shared {SHARED}; exit $code")
+        assert refused.returncode != 0 and "apelora config share" in refused.stderr, refused
+        assert "0.4.0" in first.run("apelora --version")
+
+    def the_steps_of_the_changelog_upgrade_it() -> None:
+        assert STOP in (ROOT / "CHANGELOG.md").read_text()
+        site = Site.of(lab)
+        with site.unharmed(site.servers):
+            for host in lab.members:
+                host.run(STOP)
+            for host in first, second:
+                upgrade_host(host, lab.package)
+                wait(lambda host=host: stands_by(host), f"{host.name} stands by")
+            time.sleep(20)
+            equal(lease_row(first)[0], "supervisor", "the active version while a host has the release")
+            upgrade_host(third, lab.package)
+            began = time.time()
+            site.all_are_armed()
+            print(f"# protected {time.time() - began:.0f} s after the last package")
         for host in lab.members:
-            host.put("new.deb", lab.package.read_bytes())
-            shown = host.run("apt-get install -y -o Dpkg::Options::=--force-confold ./new.deb")
-            assert "1 upgraded" in shown, shown
-            assert "before-stop" in host.run("systemctl show --property=ExecStop mariadb")
-            gate = host.run("systemctl show --property=ExecStartPre mariadb")
-            assert "before-start" in gate and "ignore_errors=no" in gate, gate
-            if host is first:
-                host.run("apelora db upgrade")
-            host.run("systemctl restart apelora-server apelora-worker apelora-galera-watchdog")
-            wait(lambda host=host: host.attempt("apelora-galera status").returncode == 0, "the database is healthy")
-        all_are_protected(lab)
-        equal(lab.bmcs.asked(), asked, "power-offs")
+            host.run("! grep -ri '^[a-z_]*dry_run' /etc/apelora")
+            equal(holds(host), ["before"], host.name)
 
-    def nothing_is_shared_unasked() -> None:
-        second.run("apelora user add local", password_of("local"))
-        time.sleep(UNSHARED)
-        equal([{"local", "leaver"} & accounts(host) for host in lab.members], [set(), {"local"}, {"leaver"}])
-        second.run("apelora user remove local")
+    def the_first_host_stands_by_and_is_rebooted() -> None:
+        site = Site.of(lab)
+        with short_pause(third), site.unharmed(site.servers[1:]):
+            upgrade_host(first, package("later"))
+            wait(lambda: stands_by(first) and "other_version" in findings(second), "the status names the host")
+            reboot(site, site.servers[0])
+        assert stands_by(first) and not has_switched(first)
+        print(f"# {[one['sentence'] for one in verdict(first)['findings'] if one['code'] == 'other_version']}")
+        add_hold(first, "between")
 
-    def one_command_begins_to_share() -> None:
-        printed.update(tokens(first.run("apelora config share --yes")))
-        equal(printed.keys(), {second.name, third.name}, "the hosts that get a token")
-        second.run(f"apelora setup --yes --join {printed[second.name]}")
-        all_have_one_version([first, second])
+    def the_second_package_switches_the_version() -> None:
+        site = Site.of(lab)
+        with short_pause(first), site.unharmed(site.servers):
+            upgrade_host(second, package("later"))
+            wait(lambda: has_switched(first) and stands_by(third), "the third host stands by")
+            site.all_are_armed()
+        add_hold(third, "after")
 
-    def a_host_that_differs_is_refused_until_its_differences_are_discarded() -> None:
-        command, before = f"apelora setup --yes --join {printed[third.name]}", state(third)
-        refused = third.attempt(command)
-        assert refused.returncode == 1 and "the account leaver" in refused.stdout + refused.stderr, refused
-        equal(state(third), before)
-        third.run(f"{command} --discard-differences")
-        all_have_one_version(lab.members)
-        for host in lab.members:
-            assert "leaver" not in accounts(host), host.name
-            soon(lambda host=host: logs_in(host, ADMIN, ADMIN_PASSWORD) == 200, f"a login on {host.name}")
-            soon(lambda host=host: logs_in(host, "leaver", password_of("leaver")) == 401, f"a refusal on {host.name}")
-            repeating_changes_nothing(host, "apelora setup")
-            host.run("test ! -e /etc/apelora/join.json")
-        database_has(lab, lab.members)
-
-    def a_change_now_reaches_all_hosts() -> None:
-        with one_change(third):
-            third.run("apelora user add colleague", password_of("colleague"))
-        for host in lab.members:
-            soon(lambda host=host: logs_in(host, "colleague", password_of("colleague")) == 200, host.name)
-        all_are_protected(lab)
+    def the_others_are_rebooted_before_and_after_their_package() -> None:
+        site = Site.of(lab)
+        with short_pause(first), site.unharmed(site.servers[:1]):
+            reboot(site, site.servers[1])
+            reboot(site, site.servers[2])
+            assert stands_by(third)
+            upgrade_host(third, package("later"))
+        locks = json.loads(first.run("apelora audit list --action cluster.member.shutdown_began --format json"))
+        equal([row["member"] for row in locks], [host.name for host in lab.members], "the shutdown locks")
+        equal(json.loads(first.run("apelora incident list --format json"))["incidents"], [], "the incidents")
 
     return named(
-        the_earlier_package_protects_the_cluster,
-        the_upgrade_keeps_it_protected,
-        nothing_is_shared_unasked,
-        one_command_begins_to_share,
-        a_host_that_differs_is_refused_until_its_differences_are_discarded,
-        a_change_now_reaches_all_hosts,
-    ) + titled(lab, [CUT, passwords_stay_private])
+        the_released_package_protects_the_cluster,
+        the_package_refuses_a_running_worker_and_a_database_without_agents,
+        the_steps_of_the_changelog_upgrade_it,
+        the_first_host_stands_by_and_is_rebooted,
+        the_second_package_switches_the_version,
+        the_others_are_rebooted_before_and_after_their_package,
+        all_run_the_later_version(lab, "before", "between", "after"),
+    )
+
+
+def crash(lab: Lab, is_after_switch: bool) -> Cases:
+    def the_first_host_gets_the_later_package() -> None:
+        site = set_up(lab, None)
+        upgrade_host(site.servers[0].host, package("later"))
+        wait(lambda: stands_by(site.servers[0].host), "the first host stands by")
+        site.all_are_armed()
+
+    def the_leaders_server_crashes_before_the_second_host() -> None:
+        site = Site.of(lab)
+        failed = site.leading()
+        kill(site, failed)
+        assert not has_switched(lab.members[0])
+        site.returns(failed)
+
+    def the_second_host_crashes_just_after_the_switch() -> None:
+        site = Site.of(lab)
+        upgrade_host(lab.members[1], package("later"))
+        wait(lambda: has_switched(lab.members[0]), "the switch")
+        kill(site, site.servers[1])
+        site.returns(site.servers[1])
+
+    def the_other_hosts_get_the_later_package() -> None:
+        for host in lab.members[2 if is_after_switch else 1 :]:
+            upgrade_host(host, package("later"))
+        wait(lambda: has_switched(lab.members[0]), "the switch")
+
+    return named(
+        the_first_host_gets_the_later_package,
+        the_second_host_crashes_just_after_the_switch
+        if is_after_switch
+        else the_leaders_server_crashes_before_the_second_host,
+        the_other_hosts_get_the_later_package,
+        all_run_the_later_version(lab, "before"),
+    )

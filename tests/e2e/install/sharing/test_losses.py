@@ -159,8 +159,7 @@ class TestRestore(Story):
         assert "adds the account bob" in new.run("audit", "list", "--format", "json")
         new.run("bmc", "check")
         until(lambda: "dry_run" in new.findings(), "the worker leads in a dry run")
-        assert "override dry_run" in new.run("config", "show")
-        assert "override dry_run" in new.attempt("config", "set", "dry_run", "true").stderr
+        assert "apelora disable" in new.attempt("config", "set", "dry_run", "true").stderr
         equal([is_trusted(self.lab, folder) for folder in (self.copy, new.file(""))], [False, True])
         equal(roster_of(new), ("off", 5_000_000_001))
         new.attempt("enable")
