@@ -120,14 +120,16 @@ impl PagerDuty {
     }
 }
 
-/// Returns the title and the headline, which PagerDuty shows in a page or reads out in a call.
+/// Returns what PagerDuty shows in a page or reads out in a call.
 fn summary(content: &Content) -> String {
-    // The first line of a greeting is about the target.
-    let headline = content.lines.get(usize::from(content.topic == Topic::TargetAdded));
-    let headline = headline.map_or("", String::as_str);
-    // The title has the call to action already.
-    let headline = headline.rsplit_once(" Action required").map_or(headline, |(facts, _)| facts);
-    format!("Apelora: {}. {headline}", content.title)
+    let line = |index: usize| content.lines.get(index).map_or("", String::as_str);
+    match content.topic {
+        // The headline of a verdict names the servers, and ends with the call to action.
+        Topic::VerdictChanged | Topic::RecoveryFinished | Topic::Reminder => format!("Apelora: {}", line(0)),
+        // The first line of a greeting is about the target.
+        Topic::TargetAdded => format!("Apelora: {}", line(1)),
+        _ => format!("Apelora: {}. {}", content.title, line(0)),
+    }
 }
 
 #[cfg(test)]
@@ -188,7 +190,7 @@ mod tests {
         let lines = vec!["From now on, Apelora reports here.".to_owned(), headline];
         let greeting = Content { lines, ..call(Topic::TargetAdded, Severity::Critical) };
         for content in [change, greeting] {
-            assert_eq!(summary(&content), "Apelora: Action required: s3. db is down.");
+            assert_eq!(summary(&content), "Apelora: db is down. Action required.");
         }
     }
 

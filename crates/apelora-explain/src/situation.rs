@@ -93,7 +93,17 @@ pub struct Situation<'a> {
 impl Situation<'_> {
     /// Summarizes the member's state.
     pub fn condition(&self) -> Condition {
-        let mut condition = self.with_end_of_wait(self.describe_server());
+        let condition = self.describe("offline");
+        if condition.state != MemberState::NotProvenOff {
+            return condition;
+        }
+        let sentence = self.describe("offline and not fenced").sentence;
+        Condition { sentence, unlabelled: Some(condition.sentence), ..condition }
+    }
+
+    /// `offline` is the term for a member that is silent.
+    fn describe(&self, offline: &str) -> Condition {
+        let mut condition = self.with_end_of_wait(self.describe_server(offline));
         if self.row.is_some_and(|row| row.double_run.is_some()) {
             if condition.state == MemberState::Healthy {
                 condition = Condition::new(MemberState::Healthy, "online".to_owned());
@@ -107,10 +117,6 @@ impl Situation<'_> {
             matches!(condition.state, MemberState::ProvenOff | MemberState::RestartingElsewhere);
         if let Some(clause) = describe_instances_in_need(self.instances).filter(|_| !is_proven_off) {
             condition = condition.with_clause(&clause).with_needs_person(true);
-        }
-        if condition.state == MemberState::NotProvenOff {
-            let labelled = condition.sentence.replacen("offline for ", "offline and not fenced for ", 1);
-            condition.unlabelled = Some(std::mem::replace(&mut condition.sentence, labelled));
         }
         condition
     }
@@ -127,7 +133,7 @@ impl Situation<'_> {
         }
     }
 
-    fn describe_server(&self) -> Condition {
+    fn describe_server(&self, offline: &str) -> Condition {
         let proof = self.row.and_then(|row| row.proof.as_ref()).filter(|_| self.facts.proof.is_some());
         match (&self.facts.status, proof) {
             _ if self.power_off == Some(RecordStatus::Sent) => Condition::new(
@@ -149,7 +155,7 @@ impl Situation<'_> {
                 "not a member of the cluster, although the BMC map names it".to_owned(),
             ),
             (Some(ListedStatus::Moved(moved)), _) => self.describe_evacuated(*moved),
-            (Some(ListedStatus::Offline), _) => self.describe_silent(),
+            (Some(ListedStatus::Offline), _) => self.describe_silent(offline),
             (Some(other), _) => {
                 let name = other.as_str().escape_debug();
                 let sentence = format!(
@@ -260,12 +266,12 @@ impl Situation<'_> {
         self.with_lock(Condition::new(MemberState::Evacuated, sentence.to_owned()))
     }
 
-    fn describe_silent(&self) -> Condition {
+    fn describe_silent(&self, offline: &str) -> Condition {
         let offline_for = self.facts.offline_for.unwrap_or_default() + self.age;
         let late_left = self.facts.late_left().unwrap_or_default().saturating_sub(self.age);
         let left = self.world.fence_after.saturating_sub(offline_for).max(late_left);
         let silent_for = self.silent_for();
-        let silent = format!("offline for {}", format_duration(silent_for));
+        let silent = format!("{offline} for {}", format_duration(silent_for));
         if self.facts.power_locked {
             let mut locked = self.with_lock(Condition::new(MemberState::Locked, silent));
             if self.has_waiting_instances() && self.instances.iter().any(|it| it.plan == PlanKind::Restart) {

@@ -82,8 +82,8 @@ pub fn servers(viewer: &Viewer, page: &ServersPage<'_>) -> String {
         (verdict::notes(&findings, None))
         (state_timeline::card(&members.leader, page.past_states, page.span))
         (recent_events::card(clock, page.audit_rows))
-        @if members.leader.problem.is_some() {
-            details #worker-errors { summary { "The worker's errors" } p.quiet { (prose(&members.leader.sentence)) } }
+        @if let Some(problem) = &members.leader.problem {
+            details #worker-errors { summary { "The worker's errors" } p.quiet { (prose(problem)) } }
         }
     };
     viewer.page(Some(Section::Servers), "Servers", &content)

@@ -12,7 +12,7 @@ use apelora_status::document::{InstanceStatus, PlanKind};
 use apelora_status::foreign_text::{quotable, shell_quote};
 
 use crate::facts::{CurrentPass, Facts, Server};
-use crate::findings::{Draft, call, finding, remedy_on};
+use crate::findings::{Draft, call, finding};
 use crate::instances::{Placed, has_activity, is_restarting, label};
 use crate::missing_view::may_have_valve;
 use crate::text::Names;
@@ -334,9 +334,13 @@ fn about_instances(server: &Server<'_>, product: Product, down: &Names) -> Optio
             "default" => shell_quote(&first.name),
             project => format!("{} --project {}", shell_quote(&first.name), shell_quote(project)),
         };
-        let remedy = server
-            .runs()
-            .then(|| remedy_on(Code::InstancesDown, product).replace("INSTANCE", &quotable(&instance)));
+        let remedy = server.runs().then(|| {
+            format!(
+                "If a start fails, `{} info --show-log {}` gives the cause.",
+                product.command(),
+                quotable(&instance)
+            )
+        });
         return Some(finding(Code::InstancesDown, sentence).followed_by(remedy).needing_person());
     }
     let restarting: Names = server.instances().iter().filter(|own| is_restarting(own)).map(label).collect();

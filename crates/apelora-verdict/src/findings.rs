@@ -19,11 +19,6 @@ pub(crate) fn call(code: FindingCode, cause: &str) -> Draft {
     finding(code, format!("{cause} {}", code.kind().remedy)).needing_person()
 }
 
-/// The table's remedy, with the client of `product` in its commands.
-pub(crate) fn remedy_on(code: FindingCode, product: Product) -> String {
-    code.kind().remedy.replace("`incus ", &format!("`{} ", product.command()))
-}
-
 impl Draft {
     pub(crate) fn new(kind: FindingKind, sentence: String) -> Self {
         let (code, level) = (kind.code.to_owned(), kind.levels[0]);

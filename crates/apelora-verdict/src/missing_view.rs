@@ -9,7 +9,7 @@ use apelora_status::network_lease::NetworkLeaseStatus;
 use apelora_status::text::ReasonText as _;
 
 use crate::facts::{CurrentPass, Facts, LeaderView, Server};
-use crate::findings::{call, finding, remedy_on};
+use crate::findings::{call, finding};
 use crate::text::Names;
 use crate::valves::SHOW;
 
@@ -70,7 +70,10 @@ fn unreadable_cluster(facts: &Facts<'_>, leading: &CurrentPass<'_>) -> (String, 
         ));
     }
     sentences.push("Nothing is powered off or restarted while the member list cannot be read.".to_owned());
-    sentences.push(remedy_on(Code::ClusterUnreadable, leading.product));
+    sentences.push(format!(
+        "Check the servers' power and network, and run `{} cluster list` on one of them.",
+        leading.product.command()
+    ));
     // Silent agents explain the worker's errors.
     if silent.is_empty() {
         let problem = quotable(problem.trim_end_matches('.'));

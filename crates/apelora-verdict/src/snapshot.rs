@@ -280,9 +280,8 @@ impl Snapshot {
                 false => " It is in a dry run and powers nothing off, until `apelora enable`.",
             });
         }
-        if let Some(problem) = self.pass().and_then(|pass| pass.problem.as_ref()) {
-            sentence.push_str(" The members could not be read: ");
-            sentence.push_str(problem);
+        if self.pass().is_some_and(|pass| pass.problem.is_some()) {
+            sentence.push_str(" The members could not be read; `apelora member list` shows the errors.");
         }
         sentence
     }
@@ -469,7 +468,8 @@ mod tests {
         let leader = snapshot.leader();
         assert!(!leader.current && !snapshot.has_leader());
         assert_eq!(leader.state, LeaderState::Unknown);
-        assert!(leader.sentence.contains("no quorum"), "{}", leader.sentence);
+        assert!(leader.problem.as_ref().is_some_and(|problem| problem.contains("no quorum")), "{leader:?}");
+        assert!(leader.sentence.contains("The members could not be read"), "{}", leader.sentence);
         assert!(leader.sentence.contains("is from 3 s ago"), "{}", leader.sentence);
     }
 

@@ -47,7 +47,7 @@ pub(super) fn describe(
         Some(Urgency::Passing) if status.level == Level::Unknown => "Status unknown",
         Some(Urgency::Passing) => "At risk for now",
         Some(Urgency::NeedsPerson) if !status.has_cluster() => STILL_TO_DO,
-        Some(Urgency::NeedsPerson) => UNTIL_YOU_ACT,
+        Some(Urgency::NeedsPerson) => "At risk, action required",
         Some(Urgency::Handled) => "Failure detected",
         Some(Urgency::Urgent) => "Action required",
     };
@@ -135,12 +135,17 @@ fn quoted_commands(line: &str) -> impl Iterator<Item = String> {
     line.split("`apelora ").skip(1).filter_map(|rest| Some(format!("apelora {}", rest.split_once('`')?.0)))
 }
 
-const UNTIL_YOU_ACT: &str = "At risk, action required";
 const STILL_TO_DO: &str = "Still to do";
 
 /// A first target is usually added while protection is not enabled yet, and that is no alarm.
-fn greeting_title(title: &str) -> String {
-    format!("Notifications are set up. {}", title.replacen(UNTIL_YOU_ACT, STILL_TO_DO, 1))
+fn greeting_title(content: &Content, level: Level) -> String {
+    let is_routine = content.needs_person && content.severity == Severity::Warning && level != Level::Down;
+    let state = match content.members.as_slice() {
+        _ if !is_routine => content.title.clone(),
+        [] => STILL_TO_DO.to_owned(),
+        members => format!("{STILL_TO_DO}: {}", list(members)),
+    };
+    format!("Notifications are set up. {state}")
 }
 
 /// Turns the description of a verdict into the first message to a new target.
@@ -152,7 +157,7 @@ pub(super) fn greeting(mut content: Content, status: &Status, is_current: bool, 
             .push("This is the latest notified status. `apelora status` shows the current one.".to_owned());
         content.commands.push("apelora status".to_owned());
     }
-    content.title = greeting_title(&content.title);
+    content.title = greeting_title(&content, status.level);
     let scope = match (everything, status.has_cluster()) {
         (true, true) => "every change of the status and of the holds",
         (true, false) => "every change of the holds",
@@ -168,10 +173,14 @@ mod tests {
 
     #[test]
     fn the_first_message_is_an_alarm_only_if_something_is_down() {
-        assert_eq!(
-            greeting_title("At risk, action required: s1"),
-            "Notifications are set up. Still to do: s1"
-        );
-        assert_eq!(greeting_title("Action required: s3"), "Notifications are set up. Action required: s3");
+        for (title, severity, level, expected) in [
+            ("At risk, action required: s1", Severity::Warning, Level::AtRisk, "Still to do: s1"),
+            ("Failure detected: s1", Severity::Warning, Level::Down, "Failure detected: s1"),
+            ("Action required: s1", Severity::Critical, Level::Down, "Action required: s1"),
+        ] {
+            let (members, content) = (vec!["s1".to_owned()], Content::new(Topic::VerdictChanged, title, []));
+            let content = Content { severity, needs_person: true, members, ..content };
+            assert_eq!(greeting_title(&content, level), format!("Notifications are set up. {expected}"));
+        }
     }
 }

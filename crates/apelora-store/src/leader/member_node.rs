@@ -17,9 +17,7 @@ use super::node_links::{LinkedNode, NodeLinks};
 use super::transaction::{FencingTx, LockLevel};
 use crate::engine::{Conn, DbError};
 use crate::table::{CHUNK_SIZE, entry, node};
-use crate::{
-    Cell, EntryNode, EntryWithNode, NodeColumn, NodeFilter, NodeQuery, NodeRow, Store, StoreError,
-};
+use crate::{Cell, EntryNode, EntryWithNode, NodeColumn, NodeFilter, NodeQuery, NodeRow, Store, StoreError};
 
 /// The node columns that this module needs.
 const COLUMNS: [NodeColumn; 7] = [

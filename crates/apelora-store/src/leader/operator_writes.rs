@@ -471,7 +471,6 @@ impl RetryableWrite for RecordRestore<'_> {
         let mut summary =
             "The database was restored: what happened after its backup is missing here.".to_owned();
         if !proven.is_empty() {
-            // Programs compare this summary, so it keeps the released wording.
             summary.push_str(&format!(" No longer proven off: {}.", proven.join(", ")));
         }
         let actor = Authority::service(RESTORE_USER);

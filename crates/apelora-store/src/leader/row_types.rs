@@ -5,13 +5,13 @@
 use std::fmt;
 use std::time::Duration;
 
+use apelora_fencing::Way;
 use apelora_fencing::ids::{Epoch, HolderId, Incarnation, MemberName, RecordId};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::recovery::RecoveryRow;
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::stored_rows::{EvidenceTopic, MemberRow, RecordStatus, VoidReason};
 use apelora_fencing::write::{AuditRow, CheckFinding, CommitError, Committed};
-use apelora_fencing::Way;
 use apelora_status::condition::MemberState;
 use time::PrimitiveDateTime;
 use uuid::Uuid;

@@ -58,18 +58,7 @@ fn verdict(client: &Client, format: Format) -> Result<Option<Status>, CommandErr
 /// Formats the heading: the member's condition, the leading worker, and the age of that worker's last report.
 fn heading(name: &str, condition: &Condition, leader: &Leader) -> String {
     let headline = hanging_indent("", &format!("{name}: {}.", condition.sentence), terminal_width());
-    let leader = without_errors(&leader.sentence, leader.problem.as_deref());
-    format!("{headline}\n{}\n\n", hanging_indent("", &leader, terminal_width()))
-}
-
-/// Leaves out the errors, one for each member, that end the leader's sentence while the cluster does not answer.
-fn without_errors(sentence: &str, errors: Option<&str>) -> String {
-    match errors.and_then(|errors| sentence.strip_suffix(errors)?.strip_suffix(": ")) {
-        Some(start) => {
-            format!("{start}. `apelora status` says what to do, and `apelora member list` has the errors.")
-        }
-        None => sentence.to_owned(),
-    }
+    format!("{headline}\n{}\n\n", hanging_indent("", &leader.sentence, terminal_width()))
 }
 
 /// Formats the status that the cluster reports for a member, with a note if the status is stale.
@@ -455,17 +444,6 @@ mod tests {
         assert!(refusing.is_some_and(|text| text.contains("not_mapped") && !text.contains("It holds.")));
         assert_eq!(folded.unwrap(), "2 guards pass. Add --all to list them.");
         assert_eq!(guards_text(&guards, true).1.unwrap().matches("It holds.").count(), 2);
-    }
-
-    #[test]
-    fn the_heading_leaves_out_the_errors_of_connections() {
-        let errors = Some("GET /1.0: no TLS handshake");
-        let text = without_errors("The members could not be read: GET /1.0: no TLS handshake", errors);
-        assert!(
-            text.starts_with("The members could not be read. `apelora status`") && !text.contains("TLS"),
-            "{text}"
-        );
-        assert_eq!(without_errors("No worker leads.", errors), "No worker leads.");
     }
 
     #[test]

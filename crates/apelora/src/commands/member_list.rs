@@ -27,6 +27,7 @@ fn item(text: &str, max_width: Option<usize>) -> String {
 pub(super) fn render(list: &Members, status: &Status, max_width: Option<usize>) -> String {
     let mut parts =
         vec![format!("{}\n{}", status::opening(status, max_width), printable(&list.leader.sentence))];
+    parts.extend(list.leader.problem.as_ref().map(|errors| format!("Errors: {}", printable(errors))));
     parts
         .extend((!status.servers.is_empty()).then(|| status::server_table(&status.servers, true, max_width)));
     // A healthy member is listed too if its sentence says more, as for one that is Blocked.
