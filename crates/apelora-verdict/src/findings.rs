@@ -2,7 +2,6 @@
 
 use apelora_api::{Advice, Finding, FindingCode, FindingKind, Level};
 use apelora_fencing::MemberName;
-use apelora_status::Product;
 
 use crate::text::Names;
 

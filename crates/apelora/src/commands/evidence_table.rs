@@ -27,6 +27,7 @@ pub(super) fn render(evidence: &[Evidence], max_width: Option<usize>) -> String 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use apelora_fencing::stored_rows::EvidenceTopic;
 
     #[test]
     fn readings_that_repeat_are_one_row() {

@@ -409,6 +409,7 @@ fn guard_lines(guards: &[&GuardOutcome]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use apelora_fencing::guard::Guard;
 
     use super::*;
 

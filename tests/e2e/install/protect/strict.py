@@ -45,10 +45,13 @@ def hosts_are_set_up_manually(lab: Lab) -> None:
         host.run(f"cat >>{SETTINGS}", settings)
         host.run(f"apelora user add {ADMIN} --role administrator <password")
         connect_to_the_cluster(host)
-    lab.members[0].run("apelora db upgrade && apelora disable")
+    lab.members[0].run("apelora db upgrade")
     for host in lab.members:
-        host.run("systemctl enable --now apelora-server apelora-worker")
+        host.run("systemctl enable --now apelora-server")
         host.run(f"apelora login http://127.0.0.1:6385 --user {ADMIN} <password")
+    lab.members[0].run("apelora disable")
+    for host in lab.members:
+        host.run("systemctl enable --now apelora-worker")
 
 
 def each_worker_gets_a_map_and_the_passwords(lab: Lab) -> None:
