@@ -6,24 +6,22 @@ use sd_notify::NotifyState;
 ///
 /// The returned future waits for `stop`, then tells systemd that the process is stopping.
 pub fn ready_until(stop: impl Future<Output = ()>) -> impl Future<Output = ()> {
-    notify(NotifyState::Ready);
-    notify(NotifyState::Status(""));
+    notify(&[NotifyState::Ready, NotifyState::Status("")]);
     async {
         stop.await;
-        notify(NotifyState::Stopping);
+        notify(&[NotifyState::Stopping]);
     }
 }
 
 /// Tells systemd that the process has started but does not work yet. `systemctl status` shows `reason`.
 pub fn stand_by(reason: &str) {
-    notify(NotifyState::Ready);
-    notify(NotifyState::Status(reason));
+    notify(&[NotifyState::Ready, NotifyState::Status(reason)]);
 }
 
 /// Sends a status notification to systemd. Does nothing if the process does not run under systemd.
-fn notify(state: NotifyState<'_>) {
+fn notify(states: &[NotifyState<'_>]) {
     // An error is only logged, because the process can work without systemd.
-    if let Err(error) = sd_notify::notify(&[state]) {
+    if let Err(error) = sd_notify::notify(states) {
         tracing::warn!(%error, "could not notify systemd");
     }
 }

@@ -468,8 +468,7 @@ mod tests {
         let leader = snapshot.leader();
         assert!(!leader.current && !snapshot.has_leader());
         assert_eq!(leader.state, LeaderState::Unknown);
-        assert!(leader.problem.as_ref().is_some_and(|problem| problem.contains("no quorum")), "{leader:?}");
-        assert!(leader.sentence.contains("The members could not be read"), "{}", leader.sentence);
+        assert!(leader.sentence.contains("no quorum"), "{}", leader.sentence);
         assert!(leader.sentence.contains("is from 3 s ago"), "{}", leader.sentence);
     }
 

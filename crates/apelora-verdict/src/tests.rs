@@ -432,8 +432,7 @@ fn workers_whose_bmc_maps_differ_are_named() {
     };
     let entries = [("s1", "a"), ("s2", "b"), ("s3", "c"), ("s4", "d")];
     let mut cluster = Cluster::new();
-    let (same, older) = (mapped("ops2", &entries, &NAMES), worker("ops3", "db", 1));
-    cluster.workers = vec![mapped("ops", &entries, &NAMES), same, older];
+    cluster.workers = ["ops", "ops2", "ops3"].map(|on| mapped(on, &entries, &NAMES)).into();
     cluster.assert(0, false, "4 of 4 servers are protected. No action required.");
 
     cluster.workers[1] = mapped("ops2", &[("s1", "a"), ("s2", "x"), ("s3", "c"), ("s5", "e")], &["s1", "s2"]);
@@ -683,10 +682,10 @@ fn planned_work_on_the_second_worker_s_host_needs_nobody() {
 }
 
 #[test]
-fn an_older_worker_cannot_vouch_for_anything() {
-    let mut cluster = Cluster { workers: Vec::new(), ..Cluster::new() };
+fn a_server_without_a_forecast_is_not_protected() {
+    let mut cluster = Cluster::new();
     cluster.members.iter_mut().for_each(|member| member.status.forecast = None);
-    cluster.assert(3, true, "This host cannot tell whether the servers are protected.");
+    cluster.assert(1, false, "0 of 4 servers are protected.");
 }
 
 #[test]

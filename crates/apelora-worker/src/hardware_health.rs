@@ -59,7 +59,7 @@ mod tests {
         {
             let member = json!({
                     "member": "s1", "action": "refuse", "sentence": "", "guards": [], "instances": [],
-                    "condition": {"state": state, "needs_person": false, "sentence": ""},
+                    "condition": {"state": state, "needs_person": false, "will_be_switched_off": false, "sentence": "", "brief": ""},
                     "power": is_read.then(|| json!({"age_ms": 0, "state": "On"})),
             });
             assert_eq!(members.current(&serde_json::from_value(member).unwrap()), health, "{state}");

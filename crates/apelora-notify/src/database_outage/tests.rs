@@ -205,3 +205,15 @@ fn removed_target_gets_nothing_more() {
     assert_eq!(host.titles("pager"), [(120, ACTION)]);
     assert_eq!(host.memory, OutageMemory::default());
 }
+
+#[test]
+fn a_host_that_stands_by_notifies_if_no_worker_can_run() {
+    let mut host = Host::new();
+    host.play(Some(&Diagnosis::NoWorker { problem: Some("the disk is full".to_owned()) }), 150);
+    assert!(matches!(host.titles("pager")[..], [(120..=130, _)]), "{:?}", host.titles("pager"));
+    let alert = host.last();
+    assert!(alert.needs_person && alert.severity == Severity::Critical);
+    assert!(alert.lines.concat().contains("the disk is full"), "{alert:?}");
+    host.play(None, 120);
+    assert!(host.titles("pager").len() == 2 && !host.last().needs_person);
+}

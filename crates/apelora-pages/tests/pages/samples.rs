@@ -62,6 +62,7 @@ pub(crate) fn member(name: &str, state: &str, sentence: &str) -> Member {
             "will_be_switched_off": matches!(state, "silent" | "being_switched_off"),
             "reason": null,
             "sentence": sentence,
+            "brief": sentence,
         },
         "status": status,
         "action": "refuse",

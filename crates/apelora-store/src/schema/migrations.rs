@@ -262,6 +262,7 @@ mod tests {
             "8a23ed1d8c4d",
             "f145352ef2ca",
             "71043899d4a5",
+            "61ce296c1737",
         ];
         let present: Vec<_> =
             MIGRATIONS.iter().map(|migration| migration.checksum()[..12].to_owned()).collect();

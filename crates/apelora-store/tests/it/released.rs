@@ -21,7 +21,8 @@ const RELEASES: [(&str, bool); 6] = [
 
 async fn recorded(release: &str) -> Lab {
     let lab = Lab::sqlite().await;
-    lab.sql(&std::fs::read_to_string(data(&format!("../released/{release}/database.sql"))).unwrap()).await;
+    let dump = std::fs::read_to_string(data(&format!("../released/{release}/database.sql"))).unwrap();
+    lab.sql(&format!("PRAGMA foreign_keys = OFF; {dump}")).await;
     lab
 }
 

@@ -118,7 +118,7 @@ on_every_engine!(
             assert!(result.unwrap().usable);
         }
         assert_eq!(catalogue(&lab).await, catalogue(&fresh).await);
-        assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_migration WHERE checksum IS NOT NULL").await, 20);
+        assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_migration WHERE checksum IS NOT NULL").await, 21);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_pin").await, 1);
         fresh.remove().await;
     }
@@ -174,25 +174,16 @@ on_every_engine!(
         }
         lab.store().await.close().await;
         let latest = Store::status(&lab.config).await.unwrap().required;
-        let add = |ahead: u32, additive: &str, usable_from: &str| {
-            format!(
-                "INSERT INTO apelora_migration (version, name, additive, usable_from, applied_at) \
-                 VALUES ({}, 'later', {additive}, {usable_from}, '2026-11-30 04:00:00')",
-                latest + ahead
-            )
-        };
-        // Any number of later migrations is accepted, as long as each allows this program.
-        lab.sql(&add(1, "TRUE", &latest.to_string())).await;
-        lab.sql(&add(2, "TRUE", "NULL")).await;
-        lab.sql(&add(4, "TRUE", "1")).await;
+        // A later version's migration does not count until that version has switched.
+        lab.sql(&format!(
+            "INSERT INTO apelora_migration (version, name, additive, applied_at) \
+             VALUES ({}, 'later', FALSE, '2026-11-30 04:00:00')",
+            latest + 1
+        ))
+        .await;
         Store::connect(&lab.config).await.unwrap().close().await;
-        for forbidding in [add(3, "TRUE", &(latest + 1).to_string()), add(3, "FALSE", "NULL")] {
-            lab.sql(&forbidding).await;
-            let newer = format!("schema version {}, newer than the {latest} of this program", latest + 4);
-            assert_refused(&lab.config, &newer).await;
-            assert_refused(&lab.config, "Run a newer apelora").await;
-            lab.sql(&format!("DELETE FROM apelora_migration WHERE version = {}", latest + 3)).await;
-        }
+        lab.sql("UPDATE apelora_leader_lease SET name = '99.0.0'").await;
+        assert_refused(&lab.config, "belongs to Apelora 99.0.0, which is newer").await;
 
         lab.sql("UPDATE apelora_migration SET checksum = 'another' WHERE version = 4").await;
         assert_refused(&lab.config, "migration 4 of the database").await;

@@ -14,8 +14,14 @@ fn sharing(joined: usize) -> Cluster {
     let names = || NAMES.into_iter().take(joined);
     let hosts =
         names().map(|name| (name.to_owned(), ListedHost { role: role(name), is_member: true })).collect();
-    let reported =
-        Reported { age: Duration::ZERO, report: HostReport { version: 7, ..HostReport::default() } };
+    let reported = Reported {
+        age: Duration::ZERO,
+        report: HostReport {
+            version: 7,
+            program: apelora_status::VERSION.to_owned(),
+            ..HostReport::default()
+        },
+    };
     let shared = Shared {
         head: Head { number: 7, hosts, ..Head::default() },
         age: Duration::from_secs(60),
@@ -36,6 +42,25 @@ impl Cluster {
     fn reported(&mut self, name: &str) -> &mut Reported {
         self.shared().reports.get_mut(name).unwrap()
     }
+}
+
+#[test]
+fn a_host_with_another_version_is_named_and_only_a_failed_upgrade_requires_action() {
+    let mut cluster = sharing(4);
+    let report = &mut cluster.reported("s2").report;
+    (report.program, report.awaits_upgrade) = ("99.0.0".to_owned(), true);
+    let sentence = |status: &Status, code: &str| {
+        status.findings.iter().find(|finding| finding.code == code).map(|finding| finding.sentence.clone())
+    };
+    cluster.assert(0, false, ALL_WELL);
+    let status = cluster.verdict();
+    let note = sentence(&status, "other_version").unwrap();
+    assert!(note.contains("s2") && note.contains("99.0.0") && !note.contains("s1"), "{note}");
+
+    cluster.reported("s2").report.upgrade_problem = Some("the disk is full".to_owned());
+    let status = cluster.verdict();
+    assert_eq!((status.level, status.needs_person), (Level::AtRisk, true));
+    assert!(sentence(&status, "upgrade_failed").unwrap().contains("the disk is full"));
 }
 
 #[test]

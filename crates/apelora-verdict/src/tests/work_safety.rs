@@ -24,7 +24,7 @@ fn members(states: &str) -> Vec<Member> {
         });
         let member = json!({
             "name": format!("s{number}"), "status": status, "incarnation": 1, "online": status == "Online", "fenced": false,
-            "condition": {"state": condition, "needs_person": false, "will_be_switched_off": false, "sentence": ""},
+            "condition": {"state": condition, "needs_person": false, "will_be_switched_off": false, "sentence": "", "brief": ""},
             "distrusted": false, "held": state == "locked", "instances": {"restart": 0, "move": 0, "stay": 0},
             "power_locks": Vec::from_iter((state == "locked").then_some(lock)),
         });

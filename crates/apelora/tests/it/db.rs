@@ -103,6 +103,29 @@ async fn the_upgrade_names_the_members_whose_binding_is_lost() {
     assert!(upgrade.err.contains(remedy) && upgrade.err.matches("If that node").count() == 1, "{upgrade:?}");
 }
 
+#[test]
+fn the_setting_dry_run_keeps_the_worker_from_starting_and_names_the_step() {
+    let dir = folder();
+    let refused = run(dir.path(), &[("APELORA_DRY_RUN", "1")], &["worker", "--worker-listen", "127.0.0.1:0"]);
+    assert!(refused.code == 2 && refused.err.contains("`apelora disable` replaces it"), "{refused:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs a PostgreSQL server; scripts/test rust"]
+async fn on_postgres_the_upgrade_waits_for_the_end_of_an_older_worker() {
+    let dir = folder();
+    let database = Database::new(Engine::Postgres, dir.path()).await;
+    let upgrade = || run(dir.path(), &[], &["db", "upgrade", "--database-url", database.url()]);
+    assert_eq!(upgrade().code, 0);
+    database
+        .execute("UPDATE apelora_leader_lease SET name = '0.5.0-older', expires_at = 9000000000000000")
+        .await;
+    let refused = upgrade();
+    assert!(refused.code == 1 && refused.err.contains("systemctl stop apelora-worker"), "{refused:?}");
+    database.execute("UPDATE apelora_leader_lease SET expires_at = 0").await;
+    assert!(upgrade().out.contains("The database now belongs to Apelora"));
+}
+
 #[tokio::test]
 async fn a_released_database_is_copied_once_and_never_over_other_data() {
     let dir = folder();

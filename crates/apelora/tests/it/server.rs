@@ -42,7 +42,7 @@ fn systemd_is_told_when_it_serves_and_when_it_ends() {
     let environment = [("NOTIFY_SOCKET", socket.to_str().unwrap())];
     let arguments = ["server", "--listen", "127.0.0.1:0"];
     let server = Running::start(&mut apelora(dir.path(), &environment, &arguments));
-    assert_eq!(told(), "READY=1\n");
+    assert_eq!(told(), "READY=1\nSTATUS=\n");
     let at = address(&server.err("http://"));
     assert_eq!(request(&at, "GET", "/readyz", "").0, 200);
     assert_eq!(server.stop("-TERM").0, Some(0));

@@ -76,7 +76,7 @@ fn a_schema_that_is_not_known_is_refused() {
     pretend_a_later_version(&dir.path().join("apelora.db"));
     let output = run(dir.path(), &[], &["worker", "--worker-listen", "127.0.0.1:0"]);
     assert_eq!((output.code, output.out.as_str()), (1, ""), "{output:?}");
-    assert!(output.err.contains("Run a newer apelora"), "{output:?}");
+    assert!(output.err.contains("belongs to Apelora 99.0.0, which is newer"), "{output:?}");
 }
 
 /// Counts the leader leases that were not released.
@@ -98,8 +98,7 @@ fn pretend_a_later_version(database: &Path) {
     let url = format!("sqlite://{}", database.display());
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         let mut conn = SqliteConnection::connect(&url).await.unwrap();
-        let later = "INSERT INTO apelora_migration (version, name, additive, applied_at) \
-                     SELECT 99, 'of a later version', FALSE, applied_at FROM apelora_migration LIMIT 1";
+        let later = "UPDATE apelora_leader_lease SET name = '99.0.0'";
         assert_eq!(conn.execute(later).await.unwrap().rows_affected(), 1);
         conn.close().await.unwrap();
     });

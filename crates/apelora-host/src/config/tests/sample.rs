@@ -114,7 +114,10 @@ const TEST_PREFIXES: [&str; 5] =
 /// Accepts settings, the variables that find them, BMC secrets, and wildcards such as `APELORA_INCUS_*`.
 fn is_known(name: &str) -> bool {
     let mut known: Vec<_> = SETTINGS.iter().map(|setting| setting.env()).collect();
-    known.extend([CONFIG_FILE_ENV, crate::config::installed::ROOT_ENV].map(str::to_owned));
+    known.extend(
+        [CONFIG_FILE_ENV, crate::config::installed::ROOT_ENV, crate::upgrade::dry_run::VARIABLE]
+            .map(str::to_owned),
+    );
     name.starts_with(BMC_SECRET_PREFIX)
         || TEST_PREFIXES.iter().any(|tests| name.starts_with(tests))
         || known.iter().any(|known| known == name || (name.ends_with('_') && known.starts_with(name)))

@@ -14,7 +14,8 @@ struct Rig {
 impl Rig {
     fn new(step: RestartStep) -> Self {
         let row = RecoveryRow::new("s1".into(), Incarnation(3), "default", "db");
-        let row = RecoveryRow { target: Some("s2".into()), start: true, step, ..row };
+        let tried = (step != RestartStep::Planned).then(|| "s2".into()).into_iter().collect();
+        let row = RecoveryRow { target: Some("s2".into()), start: true, step, tried, ..row };
         let stored = StoredRestart { row, age: Duration::ZERO, moved_age: None };
         let now = BootTime::new(Duration::ZERO);
         let leadership = Leadership { epoch: Epoch(1), holder: HolderId(Uuid::nil()), deadline: now };

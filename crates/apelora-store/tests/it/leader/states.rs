@@ -16,10 +16,11 @@ async fn publish(leader: &LeaderHandle, members: &[(&str, MemberState)]) {
     let member = |(name, state): &(&str, MemberState)| {
         json!({
             "member": name, "action": "refuse", "sentence": "", "guards": [], "check": null, "instances": [],
-            "condition": {"state": state.as_str(), "needs_person": false, "reason": null, "sentence": ""},
+            "condition": apelora_status::condition::Condition::new(*state, String::new()),
         })
     };
     let document = json!({
+        "version": apelora_status::VERSION, "layout": apelora_status::layout::Layout::default(),
         "worker": "w", "dry_run": false, "pass": null, "in_progress": null, "settings": [],
         "map": {"condition": "none", "sha256": null, "problem": null, "warnings": [], "members": []},
         "members": members.iter().map(member).collect::<Vec<_>>(),

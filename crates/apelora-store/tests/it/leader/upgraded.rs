@@ -71,9 +71,8 @@ on_engines!(
         );
         assert_eq!(lab.texts("SELECT name FROM apelora_leader_lease").await, ["supervisor"]);
 
-        lab.sql(&format!("UPDATE apelora_member SET node_uuid = '{}'", node(1))).await;
-        let store = lab.store().await;
-        assert!(store.persisted(&config()).await.unwrap().members.values().all(|row| row.power_locked));
+        lab.sql("DELETE FROM node_maintenance").await;
+        assert!(Store::upgrade(&lab.config).await.unwrap().usable);
     }
 );
 

@@ -56,7 +56,7 @@ fn connected() -> Cluster {
 fn follow(host: &mut Host, steps: &[Step]) {
     for step in steps {
         match step {
-            Step::ConnectIncus | Step::PrepareDatabase(_) => {}
+            Step::ConnectIncus | Step::PrepareDatabase(_) | Step::Disable => {}
             Step::AddAdministrator(_) => host.accounts.push("ada".to_owned()),
             Step::Write { path, file } => drop(host.files.insert(path.clone(), file.clone())),
             Step::Set(values) => values.iter().for_each(|(name, value)| host.settings.set(name, value)),
@@ -108,9 +108,10 @@ fn a_new_host_gets_everything_in_a_dry_run_and_a_repeat_changes_nothing() {
             "Add an administrator to /etc/apelora/users",
             "Write /etc/apelora/bmc.json",
             "Set auth_strategy = \"http_basic\", http_basic_user_file = \"/etc/apelora/users\", bmc_map = \
-             \"/etc/apelora/bmc.json\", dry_run = true, host = \"s1\"",
+             \"/etc/apelora/bmc.json\", host = \"s1\"",
             "Install the packages mariadb-server, mariadb-backup, galera-4, socat",
             "Create a database that is replicated on 10.0.0.1, 10.0.0.2, 10.0.0.3",
+            "Start in a dry run, which `apelora enable` ends",
             "Enable and start the server and the worker, or restart them",
         ]
     );
@@ -164,7 +165,7 @@ fn data_are_copied_and_a_live_worker_stays_live_wherever_the_run_is_interrupted(
                 done <= copy,
                 "after {done} steps"
             );
-            assert!(!has(&rest, "dry_run"), "after {done} steps");
+            assert!(!has(&rest, "dry run"), "after {done} steps");
         }
     }
 }
@@ -183,10 +184,10 @@ fn a_move_that_failed_can_be_taken_back() {
 }
 
 #[test]
-fn a_dry_run_by_flag_becomes_a_setting_so_that_joining_hosts_have_it_too() {
+fn a_dry_run_by_flag_is_stored_so_that_joining_hosts_have_it_too() {
     let host = Host { services: Services { has_dry_run_flag: true, ..RUNNING }, ..new_host("s1") };
     let plan = first_host(&host, &cluster(3), None, None).unwrap();
-    assert!(has(&plan, "dry_run = true"));
+    assert!(has(&plan, "Start in a dry run"));
     assert!(plan.notes.iter().any(|note| note.contains("systemctl edit apelora-worker")));
 }
 
