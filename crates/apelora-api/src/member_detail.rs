@@ -177,7 +177,7 @@ impl From<&MappedStatus> for MapEntry {
     fn from(entry: &MappedStatus) -> Self {
         Self {
             member: entry.member.to_string(),
-            provider: entry.provider.clone(),
+            provider: entry.provider,
             target: entry.target.clone(),
             uuid: entry.uuid.clone(),
             secrets: entry.secrets.clone(),
@@ -188,9 +188,9 @@ impl From<&MappedStatus> for MapEntry {
 impl From<&GuardStatus> for GuardOutcome {
     fn from(guard: &GuardStatus) -> Self {
         Self {
-            guard: guard.guard.clone(),
+            guard: guard.guard,
             holds: guard.reason.is_none(),
-            reason: guard.reason.clone(),
+            reason: guard.reason,
             sentence: guard.sentence.clone(),
             values: guard.values.clone(),
             remedy: guard.remedy.clone(),

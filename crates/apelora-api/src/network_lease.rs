@@ -90,9 +90,9 @@ impl NetworkLease {
 impl From<&NetworkLeaseStatus> for NetworkLease {
     fn from(status: &NetworkLeaseStatus) -> Self {
         Self {
-            valve: status.valve.clone(),
+            valve: status.valve,
             is_released: status.is_released,
-            unarmed: status.unarmed.clone(),
+            unarmed: status.unarmed,
             clause: status.clause.clone(),
             unheard: status.unheard.iter().map(ToString::to_string).collect(),
             reboots_within_secs: status.reboots_within_secs,

@@ -57,7 +57,7 @@ pub(crate) fn network_lease_status(
         last_valve: if report.is_none() { view.last_valve() } else { None },
         is_released: round.is_some_and(|round| !round.has(name))
             || (has_no_valve && view.lease_wish(now) != Some(Ok(()))),
-        unarmed: unarmed,
+        unarmed,
         clause,
         unheard: unheard.filter(|peer| supervisor.member(peer).is_up()).collect(),
         reboots_within_secs: if let Some(Reboot::Within(left)) = reboot {

@@ -106,7 +106,7 @@ pub fn availability(input: &AvailabilityInput<'_>) -> Availability {
             project: project.map(str::to_owned),
             name: name.to_owned(),
             periods: periods.collect(),
-            still: still,
+            still,
         }
     };
     let watched = |&(days, start): &(u16, UnixTime)| {

@@ -207,7 +207,7 @@ impl Failure {
             id: self.id(),
             member: if cluster.is_some() { String::new() } else { outage.member.to_string() },
             members: cluster.iter().flat_map(|it| it.members(|_| true)).collect(),
-            state: state,
+            state,
             began_at: iso(server.from),
             start: self.start(),
             restarted_at: self.started(false).map(|(_, at)| iso(at)),

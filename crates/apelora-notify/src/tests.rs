@@ -26,7 +26,7 @@ const HOUR: u64 = 3_600;
 fn finding(code: &str, level: Level, needs_person: bool, members: &[&str]) -> Finding {
     Finding {
         code: code.to_owned(),
-        level: level,
+        level,
         needs_person,
         members: members.iter().map(ToString::to_string).collect(),
         sentence: format!("{code}."),

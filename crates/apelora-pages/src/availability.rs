@@ -134,7 +134,7 @@ mod tests {
         ] {
             let period = WatchedPeriod { days: 30, watched_secs: 1, not_watched_secs, unknown_secs };
             let periods = vec![Downtime { days: 30, unplanned_secs, ..Downtime::default() }];
-            let web = Downtimes { project: None, name: "web".into(), periods, still: still };
+            let web = Downtimes { project: None, name: "web".into(), periods, still };
             let all = Availability {
                 known_since: None,
                 periods: vec![period],

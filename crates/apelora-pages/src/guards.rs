@@ -43,7 +43,7 @@ pub(crate) fn list(guards: &[GuardOutcome], hidden: &[Guard]) -> Markup {
     let (met, unmet): (Vec<_>, Vec<_>) = guards.iter().partition(|guard| guard.holds);
     html! {
         ul.checks {
-            @for guard in unmet.iter().filter(|guard| !hidden.iter().any(|name| guard.guard == *name)) {
+            @for guard in unmet.iter().filter(|guard| !hidden.contains(&guard.guard)) {
                 li.no {
                     div {
                         b { (prose(&guard.sentence)) }

@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn an_unknown_finding_is_shown_without_a_link() {
-        for (code, has_link) in [("may_run_twice", true), ("tls_pin", true), ("unknown", false)] {
+        for (code, has_link) in [("may_run_twice", true), ("tls_pin", true), ("no_such_code", false)] {
             let finding: Finding = serde_json::from_value(serde_json::json!({
                 "code": code, "level": "down", "needs_person": true, "members": [], "sentence": "It burns.",
             }))
@@ -254,7 +254,8 @@ mod tests {
     #[test]
     fn move_back_is_offered_only_where_it_works() {
         let server: ServerStatus = serde_json::from_value(serde_json::json!({
-            "name": "s3", "state": "running", "shown_state": "running", "protected": true, "planned_work": false, "instances": 0,
+            "name": "s3", "state": "healthy", "shown_state": "online", "sentence": "", "left_stopped": [], "stalled": false,
+            "protected": true, "planned_work": false, "instances": 0,
             "immovable": [], "away": ["db"],
         }))
         .unwrap();

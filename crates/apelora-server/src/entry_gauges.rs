@@ -57,7 +57,7 @@ impl EntryGauges {
             }
         }
         for EntryCount { entry_type, scope, count, overdue, oldest_seconds } in counts {
-            let labels = EntryLabels { r#type: entry_type, scope: scope.to_string() };
+            let labels = EntryLabels { r#type: entry_type, scope: scope.clone() };
             self.entries.get_or_create(&labels).set(count);
             self.oldest_seconds.get_or_create(&labels).set(oldest_seconds);
             self.overdue.get_or_create(&labels).set(overdue);

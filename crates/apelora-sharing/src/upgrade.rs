@@ -38,7 +38,7 @@ pub enum Step {
 }
 
 impl Situation<'_> {
-    /// Decides the next step. A silent host does not count, because it could run no worker.
+    /// Decides the next step. An unreachable host does not count, because it could run no worker.
     pub fn next_step(&self) -> Step {
         let hosts = || self.shared.head.hosts.iter().filter(|(_, host)| host.role == Role::Worker);
         let living = || hosts().filter_map(|(name, _)| Some((name.as_str(), self.shared.living(name)?)));

@@ -37,7 +37,7 @@ impl Draft {
 
     pub(crate) fn at(self, level: Level) -> Self {
         debug_assert!(self.1.levels.contains(&level), "the row of {} lacks {level:?}", self.1.code);
-        Self(Finding { level: level, ..self.0 }, self.1)
+        Self(Finding { level, ..self.0 }, self.1)
     }
 
     pub(crate) fn followed_by(mut self, sentences: Option<String>) -> Self {

@@ -132,7 +132,7 @@ pub fn instances(facts: &Facts<'_>) -> Instances {
         let causes = protection.map(|protection| &protection.causes);
         let is_recovered = protection.is_some_and(|protection| protection.covers(instance));
         let tie = facts.watch.usable().and_then(|leading| layout::tie_of(leading.layout, instance));
-        let activity = instance.status.activity.clone().filter(|_| current);
+        let activity = instance.status.activity.filter(|_| current);
         let awaits_proof = matches!(causes.and_then(|all| all.first()), Some(Cause::Away(_)))
             && instance.status.step.is_none()
             && instance.status.target.is_some()
@@ -200,7 +200,7 @@ fn server_status(
         immovable: own().filter(|instance| instance.is_immovable()).map(Placed::label).collect(),
         left_stopped: own().filter(|instance| instance.would_stay_stopped()).map(Placed::label).collect(),
         stalled: server.is_stalled(),
-        health: server.status.and_then(|status| status.health.clone()),
+        health: server.status.and_then(|status| status.health),
     }
 }
 

@@ -116,7 +116,7 @@ fn gaps(facts: &Facts<'_>, product: Product) -> Vec<Draft> {
         }
         let has_gap = |server: &&Server<'_>| {
             let forecast = server.status.and_then(|status| status.forecast.as_ref());
-            forecast.is_some_and(|forecast| forecast.gaps.iter().any(|own| *own == gap))
+            forecast.is_some_and(|forecast| forecast.gaps.contains(&gap))
         };
         let names: Names = facts.members().filter(has_gap).map(|server| server.name).collect();
         if names.is_empty() {

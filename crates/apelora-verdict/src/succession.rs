@@ -158,7 +158,7 @@ fn reporting_galera_hosts<'a>(facts: &Facts<'a>) -> Option<BTreeSet<&'a str>> {
 }
 
 fn dry_run(report: &WorkerReport) -> Option<Cause> {
-    report.dry_run.then(|| if report.never_acts { Cause::DryRun } else { Cause::NotEnabled })
+    report.dry_run.then_some(if report.never_acts { Cause::DryRun } else { Cause::NotEnabled })
 }
 
 /// Returns the member that a host is, or those that run an instance of the host's name.

@@ -250,5 +250,5 @@ fn has_seat(lease: &NetworkLease) -> bool {
 }
 
 const fn objection(code: Code, sentence: String) -> Objection {
-    Objection { code: code, sentence }
+    Objection { code, sentence }
 }

@@ -58,7 +58,7 @@ mod tests {
             [("healthy", true, Some(Health::Ok)), ("not_proven_off", false, None), ("unknown", true, None)]
         {
             let member = json!({
-                    "member": "s1", "action": "refuse", "sentence": "", "guards": [], "instances": [],
+                    "member": "s1", "action": "refuse", "sentence": "", "guards": [], "answers": false, "instances": [],
                     "condition": {"state": state, "needs_person": false, "will_be_switched_off": false, "sentence": "", "brief": ""},
                     "power": is_read.then(|| json!({"age_ms": 0, "state": "On"})),
             });

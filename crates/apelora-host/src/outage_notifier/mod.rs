@@ -113,7 +113,7 @@ impl OutageNotifier {
             let now = BootClock.boot();
             match checked(store.activity()).await {
                 Ok(activity) if activity.has_worker => {
-                    self.memory.value.check_succeeded(now, &self.host, stamp)
+                    self.memory.value.check_succeeded(now, &self.host, stamp);
                 }
                 Ok(_) if self.memory.value.check_failed(now, None) => {
                     let shared =

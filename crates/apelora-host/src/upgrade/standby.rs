@@ -1,6 +1,6 @@
 //! Keeps a server or a worker from running while the database belongs to another version.
 //!
-//! The process stays, and opens no port. So the unit's state still says whether the operator wants the service, the
+//! The process stays, and opens no port. So the unit's state still shows whether the operator wants the service, the
 //! boot does not wait for it, and the server's process can notify.
 
 use std::fs::File;

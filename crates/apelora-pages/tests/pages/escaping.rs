@@ -18,6 +18,15 @@ use crate::samples::{
 const ENUM_FIELDS: [&str; 11] =
     ["level", "state", "status", "kind", "step", "plan", "scope", "type", "code", "action", "outcome"];
 
+/// Whether this is an enum value in a field that has another type elsewhere.
+fn is_enum(name: &str, value: &Value) -> bool {
+    let names =
+        ["guard", "provider", "source", "shown_state", "activity", "health", "voided", "condition", "valve"];
+    let is_reason =
+        name == "reason" && serde_json::from_value::<apelora_fencing::ReasonCode>(value.clone()).is_ok();
+    value.is_string() && (names.contains(&name) || is_reason)
+}
+
 /// Appends an HTML injection payload to every string in a response, except in [`ENUM_FIELDS`].
 fn poison(value: &mut Value) {
     match value {
@@ -26,7 +35,7 @@ fn poison(value: &mut Value) {
         Value::Object(fields) => {
             fields
                 .iter_mut()
-                .filter(|(name, _)| !ENUM_FIELDS.contains(&name.as_str()))
+                .filter(|(name, value)| !ENUM_FIELDS.contains(&name.as_str()) && !is_enum(name, value))
                 .for_each(|(_, value)| poison(value));
         }
         _ => {}

@@ -157,11 +157,15 @@ pub(crate) fn status(members: &[Member], level: &str, headline: &str, findings: 
         json!({
             "name": member.name, "state": member.condition.state, "protected": protected,
             "why_unprotected": (!protected).then_some("its BMC is not in the map"), "planned_work": member.held,
-            "instances": 7, "immovable": [], "health": null,
+            "instances": 7, "immovable": [], "health": null, "sentence": "", "left_stopped": [], "stalled": false,
+            "shown_state": match member.condition.state {
+                apelora_status::condition::MemberState::Locked => apelora_api::ServerState::Unknown,
+                state => apelora_api::ServerState::of(state, None, false, None),
+            },
         })
     };
     from_json(json!({
-        "level": level, "needs_person": false, "headline": headline, "protected": 0,
+        "level": level, "needs_person": false, "headline": headline, "protected": 0, "brief": apelora_api::Brief::default(),
         "servers": members.iter().map(server).collect::<Vec<_>>(), "findings": findings, "instances": 10, "down": [],
     }))
 }

@@ -51,7 +51,7 @@ fn write_csv(row: &AuditRow, out: &mut String) {
         row.at.clone(),
         row.user.clone(),
         row.project.clone(),
-        row.scope.to_string(),
+        row.scope.clone(),
         row.epoch.map(|epoch| epoch.to_string()).unwrap_or_default(),
         row.action.clone(),
         row.outcome.to_string(),

@@ -145,7 +145,7 @@ fn member(snapshot: &ClusterSnapshot, status: &Status, name: &MemberName) -> Mem
         name: name.to_string(),
         condition: condition::for_member(&snapshot.cluster, name).into(),
         status: snapshot.cluster.cluster_status(name).filter(|_| snapshot.cluster.is_current()),
-        action: verdict.filter(|_| snapshot.cluster.is_current()).map(|verdict| verdict.action.clone()),
+        action: verdict.filter(|_| snapshot.cluster.is_current()).map(|verdict| verdict.action),
         last_judged: last_verdict(snapshot, name),
         incarnation: row.incarnation.0,
         online: row.online,
@@ -153,7 +153,7 @@ fn member(snapshot: &ClusterSnapshot, status: &Status, name: &MemberName) -> Mem
         last_online_secs: row.last_online.map(secs),
         fenced: row.is_proven_off(),
         proof: stored.and_then(|stored| stored.proof.as_ref()).map(|proof| Proof {
-            kind: proof.kind.clone(),
+            kind: proof.kind,
             incarnation: proof.incarnation.0,
             age_secs: secs(proof.age),
             stands: row.is_proven_off(),
@@ -162,7 +162,7 @@ fn member(snapshot: &ClusterSnapshot, status: &Status, name: &MemberName) -> Mem
         in_progress: snapshot
             .open_record(name)
             .map(|open| OpenFenceRecord { id: open.id.0.to_string(), status: open.status }),
-        provider: snapshot.cluster.map_entry(name).map(|entry| entry.provider.clone()),
+        provider: snapshot.cluster.map_entry(name).map(|entry| entry.provider),
         check: check(snapshot, verdict),
         power: power(snapshot, verdict),
         distrusted: row.distrusted,
@@ -210,7 +210,7 @@ fn power(snapshot: &ClusterSnapshot, verdict: Option<&MemberStatus>) -> Option<R
     let reading = verdict?.power.as_ref()?;
     Some(ReportedPower {
         age_secs: secs(snapshot.cluster.current_age(reading.age_ms)?),
-        state: reading.state.clone(),
+        state: reading.state,
     })
 }
 
@@ -229,7 +229,7 @@ fn counts(verdict: Option<&MemberStatus>) -> InstanceCounts {
 fn last_verdict(snapshot: &ClusterSnapshot, name: &MemberName) -> Option<MemberVerdict> {
     let verdict = snapshot.cluster.verdict(name)?;
     let mut reasons = Vec::new();
-    for reason in verdict.guards.iter().filter_map(|guard| guard.reason.clone()) {
+    for reason in verdict.guards.iter().filter_map(|guard| guard.reason) {
         if !reasons.contains(&reason) {
             reasons.push(reason);
         }
@@ -237,7 +237,7 @@ fn last_verdict(snapshot: &ClusterSnapshot, name: &MemberName) -> Option<MemberV
     Some(MemberVerdict {
         age_secs: secs(snapshot.cluster.pass_age()?),
         status: snapshot.cluster.cluster_status(name),
-        action: verdict.action.clone(),
+        action: verdict.action,
         sentence: verdict.sentence.clone(),
         reasons,
     })
@@ -299,14 +299,14 @@ async fn member_detail(
 fn proof(row: &ProofDetails) -> StoredProof {
     StoredProof {
         id: row.id.to_string(),
-        kind: row.kind.clone(),
+        kind: row.kind,
         incarnation: row.incarnation.0,
         at: format_iso(row.at),
         age_secs: secs(row.age),
         record: row.record.map(|record| record.0.to_string()),
         evidence: serde_json::from_str::<Value>(&row.evidence).ok(),
         recovery_started: row.recovery_started,
-        voided: row.voided.clone(),
+        voided: row.voided,
     }
 }
 
@@ -332,7 +332,7 @@ fn instances(
         .map(|item| Instance {
             project: item.project.clone(),
             name: item.name.clone(),
-            plan: Some(item.plan.clone()),
+            plan: Some(item.plan),
             target: item.target.as_ref().map(ToString::to_string),
             sentence: match outlooks.get(&(&item.project, &item.name)) {
                 Some(&outlook) if item.step.is_none() => outlook.to_owned(),

@@ -222,7 +222,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
     let decision = decide(&world, &Limits::PRODUCTION);
     let status = |verdict: &Verdict| {
         let guards: Vec<GuardStatus> = verdict.findings.iter().map(Into::into).collect();
-        let status = json!({"member": verdict.member, "condition": Condition::new(MemberState::Unknown, String::new()), "action": verdict.action, "sentence": verdict.describe(), "guards": guards, "instances": []});
+        let status = json!({"member": verdict.member, "condition": Condition::new(MemberState::Unknown, String::new()), "action": verdict.action, "sentence": verdict.describe(), "guards": guards, "answers": false, "instances": []});
         serde_json::from_value(status).unwrap()
     };
     let mut verdicts: Vec<MemberStatus> = decision.verdicts.iter().map(status).collect();

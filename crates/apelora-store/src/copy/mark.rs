@@ -43,7 +43,7 @@ impl<'a> Mark<'a> {
 
     /// Runs a statement in a transaction of its own. Fails if another copy has taken over.
     pub(super) async fn write(&self, statement: Sql) -> Result<(), DbError> {
-        // The row must really change, or Galera would see no conflict with a takeover.
+        // The row must really change, or Galera would see no conflict with a takeover. The column has no other use.
         let lock = Query::update()
             .table(TABLE)
             .value("usable_from", Expr::cust(format!("COALESCE(usable_from, {UNFINISHED_COPY}) + 1")))

@@ -62,7 +62,7 @@ impl FaultEntryTask {
             FaultState::Due => {
                 let incarnation = member.fault.incarnation?;
                 let proof = member.proof.as_ref().filter(|proof| proof.incarnation == incarnation)?;
-                Some(Self::Assert { reference, incarnation, kind: proof.kind.clone() })
+                Some(Self::Assert { reference, incarnation, kind: proof.kind })
             }
             FaultState::ReleaseDue => Some(Self::Release { reference }),
             FaultState::Asserted => None,

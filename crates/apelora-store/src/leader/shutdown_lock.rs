@@ -33,11 +33,12 @@ pub struct TakenShutdownLock {
     pub node_uuid: Option<String>,
 }
 
+/// The hardware UUID of each member, if it is known.
+type MemberHardware = Vec<(MemberName, Option<SystemUuid>)>;
+
 impl Store {
     /// Lists the stored members with their hardware UUIDs.
-    pub fn member_hardware(
-        &self,
-    ) -> BoxFuture<'_, Result<Vec<(MemberName, Option<SystemUuid>)>, StoreError>> {
+    pub fn member_hardware(&self) -> BoxFuture<'_, Result<MemberHardware, StoreError>> {
         Box::pin(async move {
             let members = member::read_rows(&mut self.reader().await?).await?;
             Ok(members.into_iter().map(|(name, row)| (name, row.model.hardware)).collect())

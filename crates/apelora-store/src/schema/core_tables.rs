@@ -233,7 +233,7 @@ pub(super) fn migration() -> TableDef {
         columns: vec![
             ColumnDef::new("version", Int),
             ColumnDef::new("name", Varchar(255)),
-            // Whether an older program can still work with the schema.
+            // False since migration 21, so that releases before 0.5 refuse the schema.
             ColumnDef::new("additive", Bool),
             ColumnDef::new("applied_at", DateTime),
         ],

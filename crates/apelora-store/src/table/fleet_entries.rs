@@ -163,7 +163,7 @@ pub(crate) async fn counts(conn: &mut Conn, now: PrimitiveDateTime) -> Result<Ve
         let overdue = overdue.remove(&key).unwrap_or(0);
         Ok(EntryCount {
             entry_type: key.0,
-            scope: key.1.into(),
+            scope: key.1,
             count: row.int()?,
             overdue,
             oldest_seconds: Ord::max((now - row.time()?).whole_seconds(), 0),

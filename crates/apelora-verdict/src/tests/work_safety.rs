@@ -146,7 +146,7 @@ fn network_lease_must_keep_its_quorum() {
     {
         let mut all = members("up up up");
         for (index, member) in all.iter_mut().rev().enumerate() {
-            let valve = (index >= silent_agents).then(|| Valve::Open);
+            let valve = (index >= silent_agents).then_some(Valve::Open);
             let former_members = vec!["old".to_owned(); former];
             member.network_lease = Some(NetworkLease { valve, former_members, ..NetworkLease::default() });
         }

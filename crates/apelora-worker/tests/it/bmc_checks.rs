@@ -168,7 +168,7 @@ async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clea
     assert_eq!(harness.audit_outcomes("s3", "cluster.bmc.distrusted").await.len(), 1);
     let reason = |status: &apelora_status::document::StatusDocument| {
         let s3 = status.members.iter().find(|member| member.member.as_str() == "s3").unwrap();
-        s3.check.as_ref().and_then(|check| check.reason.clone())
+        s3.check.as_ref().and_then(|check| check.reason)
     };
     harness
         .wait_for_status("distrusted", |status| reason(status).map(ReasonCode::as_str) == Some("distrusted"))

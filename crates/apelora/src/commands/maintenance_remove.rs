@@ -104,15 +104,16 @@ fn release(
         nodes.into_iter().map(|name| super::node::ident(&client, name)).collect::<Result<_, _>>()?;
     let only_named = selection == NodeSelectionArgs::default();
     let matching = Matching { reference, reason, entry_type };
-    if let Some(reference) = &matching.reference {
-        if nodes.is_empty() && only_named {
-            require_ticket(reference)?;
-            let rows = api_client::block_on(fleet_entries(&client, reference))?;
-            if rows.is_empty() {
-                return release_again(&client, format, &matching, reference);
-            }
-            nodes = rows.into_iter().map(|row| row.node.name.unwrap_or(row.node.uuid)).collect();
+    if let Some(reference) = &matching.reference
+        && nodes.is_empty()
+        && only_named
+    {
+        require_ticket(reference)?;
+        let rows = api_client::block_on(fleet_entries(&client, reference))?;
+        if rows.is_empty() {
+            return release_again(&client, format, &matching, reference);
         }
+        nodes = rows.into_iter().map(|row| row.node.name.unwrap_or(row.node.uuid)).collect();
     }
     let wanted = match nodes.as_slice() {
         _ if matching.reference.is_some() || matching.reason.is_some() => Wanted::Matching(matching),

@@ -78,7 +78,7 @@ pub(super) fn status_text(member: &Member) -> String {
 fn judged_status(decision: &MemberVerdict) -> &str {
     match &decision.status {
         Some(status) => status.as_str(),
-        None if decision.reasons.iter().any(|reason| *reason == ReasonCode::ViewUnreadable) => "unknown",
+        None if decision.reasons.contains(&ReasonCode::ViewUnreadable) => "unknown",
         None => "not listed",
     }
 }

@@ -126,7 +126,7 @@ fn consequences(member: &Member) -> String {
 }
 
 fn last_power_off(record: &FenceRecord) -> String {
-    let reason = record.reason.as_ref().map(|reason| reason.code.to_string()).unwrap_or_default();
+    let reason = record.reason.as_ref().map(|reason| reason.code.clone()).unwrap_or_default();
     let evidence =
         record.evidence.iter().flatten().rev().find(|evidence| evidence.kind == EvidenceTopic::Power);
     let power =

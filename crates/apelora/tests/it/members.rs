@@ -84,7 +84,7 @@ fn report(age: Duration) -> StatusDocument {
     let decision = decide(&world, &Limits::PRODUCTION);
     let status = |verdict: &Verdict| {
         let guards: Vec<GuardStatus> = verdict.findings.iter().map(Into::into).collect();
-        let status = json!({"member": verdict.member, "condition": apelora_status::condition::Condition::outdated(None, None), "action": verdict.action, "sentence": verdict.describe(), "guards": guards, "instances": [], "was_sent_power_off": false});
+        let status = json!({"member": verdict.member, "condition": apelora_status::condition::Condition::outdated(None, None), "action": verdict.action, "sentence": verdict.describe(), "guards": guards, "answers": false, "instances": [], "was_sent_power_off": false});
         serde_json::from_value(status).unwrap()
     };
     let mut members: Vec<MemberStatus> = decision.verdicts.iter().map(status).collect();

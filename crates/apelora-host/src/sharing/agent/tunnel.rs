@@ -62,7 +62,7 @@ async fn listen(agent: &Arc<Agent>) -> Option<()> {
     }
 }
 
-/// Tells this host's commands and its server that the agent has the address, for as long as the result is kept.
+/// Shows this host's commands and its server that the agent has the address, for as long as the result is kept.
 fn lock(files: &Files) -> io::Result<File> {
     let file = File::create(standby::forwarding_lock(&files.installation))?;
     file.set_permissions(Permissions::from_mode(0o644))?;

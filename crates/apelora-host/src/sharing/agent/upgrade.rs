@@ -31,8 +31,6 @@ const STANDBY_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// How long a backup may delay the switch while no worker leads.
 const BACKUP_PATIENCE: Duration = Duration::from_secs(20);
-/// A repeated attempt makes another backup only after this time, so that the attempts cannot fill the disk.
-const BACKUP_LIFETIME: Duration = Duration::from_secs(6 * 3_600);
 
 /// How this host's version compares with the database's.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -52,7 +50,8 @@ pub(super) struct Standing {
 struct Upgrade {
     is_current: bool,
     logged: Option<Step>,
-    backup: Option<(PathBuf, Instant)>,
+    /// The backup of the latest attempt. The next one replaces it, so that the attempts cannot fill the disk.
+    backup: Option<PathBuf>,
     failure: Option<Failure>,
 }
 
@@ -68,9 +67,11 @@ pub(super) async fn run(agent: Arc<Agent>) {
     loop {
         let is_replicated = database_of(agent.joined().version.items()) == Database::Replicated;
         if !is_replicated || !agent.watches_database() {
-            agent.set_standing(Standing::default());
+            agent.set_standing(&Standing::default());
         } else if let Err(error) = upgrade.step(&agent).await {
-            // The last standing stays, and the recovery reports an outage.
+            // The recovery reports an outage. The other hosts must not wait for this one to switch.
+            let last = agent.standing.borrow().clone();
+            agent.set_standing(&Standing { awaits_upgrade: false, ..last });
             tracing::debug!(%error, "the database's version cannot be read");
         }
         sleep(if upgrade.is_current { IDLE_INTERVAL } else { STANDBY_INTERVAL }).await;
@@ -93,13 +94,13 @@ impl Upgrade {
         let (status, activity, shared) = agent.database.run(database::TIMEOUT, read).await?;
         if status.usable {
             *self = Self { is_current: true, ..Self::default() };
-            agent.set_standing(Standing::default());
+            agent.set_standing(&Standing::default());
             return Ok(());
         }
         self.is_current = false;
         let (awaits_upgrade, is_led) = (!status.is_newer(), activity.is_led);
         let problem = self.failure.as_ref().filter(|_| awaits_upgrade).map(|failure| failure.cause.clone());
-        agent.set_standing(Standing { is_standby: true, awaits_upgrade, is_led, problem });
+        agent.set_standing(&Standing { is_standby: true, awaits_upgrade, is_led, problem });
         let Some(shared) = shared.filter(|_| awaits_upgrade) else { return Ok(()) };
         let situation = Situation {
             host: &agent.joined().name,
@@ -128,17 +129,15 @@ impl Upgrade {
 
     /// Makes a backup, migrates, and hands the database to this version.
     async fn switch(&mut self, agent: &Agent) -> Result<(), String> {
-        if self.backup.as_ref().is_none_or(|(_, at)| at.elapsed() > BACKUP_LIFETIME) {
-            match back_up(agent).await {
-                Ok(file) => self.backup = Some((file, Instant::now())),
-                Err(error) if is_led(agent).await => return Err(format!("the backup has failed: {error}")),
-                Err(error) => warn!(%error, "the backup has failed; no worker leads, so the upgrade goes on"),
-            }
+        match back_up(agent).await {
+            Ok(file) => drop(self.backup.replace(file).map(std::fs::remove_file)),
+            Err(error) if is_led(agent).await => return Err(format!("the backup has failed: {error}")),
+            Err(error) => warn!(%error, "the backup has failed; no worker leads, so the upgrade goes on"),
         }
         agent.database.upgrade().await.map_err(|error| format!("the migration has failed: {error}"))?;
-        let backup = self.backup.as_ref().map(|(file, _)| file.display().to_string());
+        let backup = self.backup.as_ref().map(|file| file.display().to_string());
         info!(backup, "the database is upgraded to {VERSION}");
-        agent.set_standing(Standing::default());
+        agent.set_standing(&Standing::default());
         let stamp = system::stamp(&agent.joined().name);
         let audit = async move |store: Store| {
             store.record_upgrade(backup.as_deref(), &Authority::service(ACTOR), &stamp).await
@@ -182,8 +181,8 @@ async fn back_up(agent: &Agent) -> Result<PathBuf, CommandError> {
 }
 
 impl Agent {
-    fn set_standing(&self, standing: Standing) {
-        if self.standing.send_if_modified(|old| std::mem::replace(old, standing.clone()) != standing) {
+    fn set_standing(&self, standing: &Standing) {
+        if self.standing.send_if_modified(|old| std::mem::replace(old, standing.clone()) != *standing) {
             self.has_changed.notify_one();
         }
     }

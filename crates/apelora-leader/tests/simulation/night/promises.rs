@@ -166,7 +166,7 @@ impl Watched {
         }
         let victim = &protected[self.night.rng.index(protected.len())];
         let n = self.night.site.index(&victim.name.as_str().into());
-        let is_by = |kind: ProofKind| victim.protected_by.iter().any(|proof| *proof == kind);
+        let is_by = |kind: ProofKind| victim.protected_by.contains(&kind);
         // A member that is protected by its network lease must survive the death of its BMC.
         let is_dark = is_by(ProofKind::CutOff) && self.night.rng.once_in(2);
         let is_cut_off = is_dark || (is_by(ProofKind::CutOff) && !is_by(ProofKind::PowerOff));

@@ -15,7 +15,7 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 async fn publish(leader: &LeaderHandle, members: &[(&str, MemberState)]) {
     let member = |(name, state): &(&str, MemberState)| {
         json!({
-            "member": name, "action": "refuse", "sentence": "", "guards": [], "check": null, "instances": [],
+            "member": name, "action": "refuse", "sentence": "", "guards": [], "check": null, "answers": false, "instances": [],
             "condition": apelora_status::condition::Condition::new(*state, String::new()),
         })
     };

@@ -74,7 +74,8 @@ async fn refuse_older_worker(config: &StoreConfig, status: &SchemaStatus) -> Res
     if activity?.has_worker {
         return Err(CommandError::escaped(format_args!(
             "a worker of the previous version runs, or has run within the last {} s. Install this version on every \
-             host, run `systemctl stop apelora-worker` there, and repeat the command",
+             host; the replicated database of `apelora setup` then upgrades itself. With another database, run \
+             `systemctl stop apelora-worker` on every host, and repeat the command",
             REPORT_LIFETIME.as_secs()
         )));
     }

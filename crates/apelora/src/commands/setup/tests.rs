@@ -260,7 +260,7 @@ fn only_a_new_host_begins_to_share_by_itself() {
     sharing::plan_beginning(&mut plan, &host);
     assert!(matches!(
         plan.steps[..],
-        [.., Step::CreateGalera(_), Step::BeginSharing, Step::StartServices, Step::StartAgent]
+        [.., Step::CreateGalera(_), Step::Disable, Step::BeginSharing, Step::StartServices, Step::StartAgent]
     ));
     let mut interrupted = set_up(None);
     interrupted.unfinished = Some(Unfinished { begins_sharing: true, ..Unfinished::default() });

@@ -312,7 +312,7 @@ fn no_room_is_promised_while_an_earlier_recovery_waits_for_it() {
         let forecasts = apelora_explain::forecasts(
             leader.recovery.view(site.night.boot(w), leader.supervisor.as_ref().unwrap()),
         );
-        assert!(forecasts[name].doubts.iter().any(|doubt| *doubt == Doubt::OtherFailure), "seed {seed}");
+        assert!(forecasts[name].doubts.contains(&Doubt::OtherFailure), "seed {seed}");
     }
 }
 
