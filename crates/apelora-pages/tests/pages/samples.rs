@@ -183,7 +183,7 @@ pub(crate) fn placed_instances(number: usize) -> Instances {
         json!({
             "project": "shop", "name": format!("vm{i:04}"), "member": format!("s{}", i % 2 + 1),
             "activity": if i == 1 { "down" } else { "running" }, "protected": i > 1, "target": (i > 1).then_some("s4"),
-            "sentence": "A volume is on a local pool.",
+            "sentence": "A volume is on a local pool.", "left_stopped": false,
         })
     };
     from_json(json!({"current": true, "instances": (0..number).map(instance).collect::<Vec<_>>()}))

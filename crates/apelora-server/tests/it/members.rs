@@ -187,7 +187,7 @@ async fn a_leader_that_gives_up_is_told_apart_from_one_that_is_gone() {
     next.publish(&StatusDocument { dry_run: true, ..report(&ONE_OFFLINE) }).await;
     let leader = lab.get(MEMBERS).await["leader"].clone();
     assert_eq!(leader["dry_run"], true);
-    assert!(leader["sentence"].as_str().unwrap().contains("--dry-run"), "{leader}");
+    assert!(leader["sentence"].as_str().unwrap().contains("until `apelora enable`"), "{leader}");
 }
 
 on_every_engine!(

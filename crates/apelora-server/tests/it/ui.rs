@@ -58,8 +58,8 @@ async fn pages_show_what_the_api_knows() {
     let status = lab.get("/apelora/v1/status").await;
     let verdict = status["headline"].as_str().unwrap();
     assert!(verdict.starts_with("s2 is being fenced (BMC power-off)."), "{verdict}");
-    assert_eq!(status["brief"]["title"], "s2 is being fenced (BMC power-off). Action required.");
-    assert_page(&page, 200, "s2 is being fenced (BMC power-off). Action required.</h1>");
+    assert_eq!(status["brief"]["title"], "s2 is being fenced (BMC power-off). No action required yet.");
+    assert_page(&page, 200, "s2 is being fenced (BMC power-off). No action required yet.</h1>");
     let address = "/ui/servers/%3Cb%3Es9%2F%22%3F%26";
     assert!(page.body.contains(address) && !page.body.contains("<b>s9"), "{}", page.body);
     assert_page(&open(&lab, address).await, 200, "&lt;b&gt;s9/&quot;?&amp; is online, but not protected.");
@@ -82,7 +82,7 @@ async fn pages_show_what_the_api_knows() {
     for path in ["/ui/", "/ui/servers/s1", "/ui/instances", "/ui/holds", "/ui/api", "/ui/docs/", "/ui/nope"] {
         let page = open(&lab, path).await.body;
         assert!(
-            page.contains("<title>s2 is being fenced (BMC power-off). Action required. · "),
+            page.contains("<title>s2 is being fenced (BMC power-off). No action required yet. · "),
             "{path}: {page}"
         );
         assert!(page.contains("Servers fenced: "), "{path}: {page}");

@@ -19,9 +19,8 @@ async fn protection_is_disabled_and_enabled_with_a_reason() {
     send(&lab, PAGE, &[("action", "disable"), ("reason", " ")]).await.expect(400);
     assert_eq!(lab.store.lease().await.unwrap().enabled, None);
 
-    // This leader has not said that it knows the switch.
-    let answer = send(&lab, PAGE, &[("action", "disable"), ("reason", "new switches")]).await.expect(200);
-    assert_contains(&answer.body, &["HA is disabled. Worker w1 leads", "It may still fence servers"]);
+    let answer = send(&lab, PAGE, &[("action", "disable"), ("reason", "new switches")]).await;
+    assert_redirect(&answer, "/ui/settings?done=disable");
     assert_eq!(lab.store.lease().await.unwrap().enabled, Some(false));
     assert_redirect(
         &send(&lab, PAGE, &[("action", "enable"), ("reason", "done")]).await,
