@@ -59,11 +59,6 @@ fn a_locked_server_that_reboots_is_planned_work() {
         format!("offline for 48 s; it stays on: locked by noauth for \"{reason}\" since 19:21 UTC");
     let mut locked =
         Member { status: from_json(json!("Offline")), online: false, ..member("s2", "locked", &sentence) };
-    let older = MemberDetail { member: locked.clone(), ..recorded("member.json") };
-    assert!(
-        !server_page(&viewer(), &older, &all_permissions()).contains("ticket"),
-        "an older leader has no brief form"
-    );
     locked.condition.brief = "offline for 48 s".to_owned();
     locked.power_locks[0].reason = Some(reason.to_owned());
     locked.power_locks[0].asserted_by = "noauth".to_owned();

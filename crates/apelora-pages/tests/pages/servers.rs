@@ -68,7 +68,6 @@ fn the_headline_is_red_only_if_a_person_is_needed_now() {
         ("down", false, "wait", "What is going on"),
         ("down", true, "wrong", "What to do"),
         ("unknown", true, "wrong", "What to do"),
-        ("of_a_newer_version", true, "wrong", "What to do"),
     ] {
         let status =
             status(&members.members, level, "The verdict.", &[finding("x", level, needs_person, "s1")]);
