@@ -55,6 +55,8 @@ pub struct HostReport {
     pub lacks_shutdown_unit: bool,
     /// Whether it is to run a worker, and is still being set up for that.
     pub is_preparing: bool,
+    /// Whether the replicated database belongs to another version, so that it runs no server and no worker.
+    pub is_standby: bool,
     /// Whether its package is newer than the replicated database, and its agent is ready to upgrade that.
     pub awaits_upgrade: bool,
     /// Why its latest attempt at that has failed.

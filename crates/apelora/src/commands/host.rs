@@ -212,6 +212,7 @@ fn list(agents: &Agents<'_>, format: Format) -> Result<(), CommandError> {
             Ok(HostReport { problem: Some(problem), .. }) => problem.clone(),
             Ok(HostReport { upgrade_problem: Some(problem), .. }) => problem.clone(),
             Ok(report) if report.awaits_upgrade => "waits for the upgrade".to_owned(),
+            Ok(report) if report.is_standby => "stands by until it has the package in use".to_owned(),
             Ok(report) if report.version < newest => "behind".to_owned(),
             Ok(report) if report.is_preparing => "being set up".to_owned(),
             Ok(report) if report.is_edited => "edited".to_owned(),

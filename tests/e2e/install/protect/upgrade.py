@@ -18,7 +18,7 @@ from install.protect.lease import YES, kill
 from install.protect.lease_site import Site
 from install.protect.operator import tokens
 from install.protect.power import Server
-from install.protect.setup import SETUP, Cases, findings, install, named, verdict, wait
+from install.protect.setup import SETUP, Cases, add_bmc, findings, install, named, verdict, wait
 
 LATER = "99.0.0"
 APT = "apt-get install -y -o Dpkg::Options::=--force-confold ./new.deb"
@@ -77,7 +77,7 @@ def set_up(lab: Lab, first_package: pathlib.Path | None) -> Site:
 
 
 def add_hold(host: Host, reason: str) -> None:
-    host.run(f"apelora hold add rack1-n1 --reference {reason} --reason {reason}")
+    host.run(f"apelora hold add rack1-n1 --ref {reason} --reason {reason}")
 
 
 def reboot(site: Site, server: Server) -> None:
@@ -220,10 +220,18 @@ def crash(lab: Lab, is_after_switch: bool) -> Cases:
         site.returns(failed)
 
     def the_second_host_crashes_just_after_the_switch() -> None:
+        """The package has just restarted its lease agent, which releases all members for a minute. So it needs its BMC."""
         site = Site.of(lab)
-        upgrade_host(lab.members[1], package("later"))
-        wait(lambda: has_switched(lab.members[0]), "the switch")
-        kill(site, site.servers[1])
+        for host in lab.members:
+            add_bmc(lab.members[2], host.name)
+        site.all_are_armed()
+        failed = site.servers[1]
+        with site.unharmed(site.others(failed)):
+            upgrade_host(failed.host, package("later"))
+            wait(lambda: has_switched(lab.members[0]), "the switch")
+            killed_at = time.time()
+            failed.kill()
+            site.restarts_elsewhere(failed, killed_at, "power-off")
         site.returns(site.servers[1])
 
     def the_other_hosts_get_the_later_package() -> None:

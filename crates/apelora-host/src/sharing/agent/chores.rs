@@ -142,6 +142,7 @@ impl Agent {
             lacks_shutdown_unit: programs::property("apelora-shutdown", "ActiveState") == "inactive"
                 && has_booted(),
             is_preparing: is_unfinished,
+            is_standby: standing.is_standby,
             awaits_upgrade: standing.awaits_upgrade,
             upgrade_problem: standing.problem,
             system_name: crate::system::host_name(),
