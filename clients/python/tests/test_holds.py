@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 from conftest import LOGIN, USERS, Cli
 
-from apelora_client import api
 from harness import Server
 
 HOLD = ("--type", "operator_hold")

@@ -177,7 +177,9 @@ def a_stopped_database_or_agent_prevents_a_recovery(lab):
     lab.on(3, "systemctl", "stop", "apelora-agent")
     diagnosed(lab, 1, f"agent on h3 ({lab.address(3)}) is not running")
     # A node that waits for others does not react to SIGTERM.
-    lab.on(2, "sh", "-c", "systemctl stop --no-block mariadb; systemctl kill --signal=KILL mariadb; systemctl stop mariadb")
+    lab.on(
+        2, "sh", "-c", "systemctl stop --no-block mariadb; systemctl kill --signal=KILL mariadb; systemctl stop mariadb"
+    )
     lab.on(3, "systemctl", "start", "apelora-agent")
     diagnosed(lab, 1, f"MariaDB is stopped on h2 ({lab.address(2)})")
     time.sleep(30)

@@ -3,7 +3,6 @@
 import re
 import time
 import urllib.parse
-from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 import requests

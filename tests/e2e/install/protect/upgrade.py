@@ -56,7 +56,8 @@ def holds(host: Host) -> list[str]:
 
 
 def stands_by(host: Host) -> bool:
-    return host.run("systemctl show --value --property=StatusText apelora-server apelora-worker").count("Standing by") == 2
+    texts = host.run("systemctl show --value --property=StatusText apelora-server apelora-worker")
+    return texts.count("Standing by") == 2
 
 
 def set_up(lab: Lab, first_package: pathlib.Path | None) -> Site:
@@ -220,7 +221,7 @@ def crash(lab: Lab, is_after_switch: bool) -> Cases:
         site.returns(failed)
 
     def the_second_host_crashes_just_after_the_switch() -> None:
-        """The package has just restarted its lease agent, which releases all members for a minute. So it needs its BMC."""
+        """It needs a BMC, because the restart of its lease agent has released all members for a minute."""
         site = Site.of(lab)
         for host in lab.members:
             add_bmc(lab.members[2], host.name)

@@ -27,9 +27,14 @@ WHY_NO_WRITES = f"""
 """
 CERTIFICATE = "/etc/mysql/apelora.pem"
 RECOVERY_STATE = "/var/lib/apelora-galera/recovery.json"
-HALT_DATABASE = "systemctl stop --no-block mariadb; systemctl kill --signal=KILL mariadb || true; systemctl stop mariadb"
+HALT_DATABASE = """
+    systemctl stop --no-block mariadb
+    systemctl kill --signal=KILL mariadb || true
+    systemctl stop mariadb
+"""
 BOOTSTRAP_DATABASE = """
-    sed -i 's/^safe_to_bootstrap: 0/safe_to_bootstrap: 1/' "$(mariadbd --verbose --help | sed -n 's/^datadir  *//p')grastate.dat"
+    data=$(mariadbd --verbose --help | sed -n 's/^datadir  *//p')
+    sed -i 's/^safe_to_bootstrap: 0/safe_to_bootstrap: 1/' "$data/grastate.dat"
     touch /run/apelora-galera.bootstrap
     systemctl start mariadb
 """
