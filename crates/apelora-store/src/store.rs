@@ -119,7 +119,7 @@ impl Store {
             schema::warn_of_unknown_revision(&mut conn).await?;
             AbsentColumns::of(&mut conn).await?;
             let adopted = schema::adopted_tables(&mut conn).await?;
-            let ironic_url = schema::ironic_url(&mut conn).await?;
+            let ironic_url = if status.usable { schema::ironic_url(&mut conn).await? } else { None };
             let version = server_version(&mut conn).await?;
             drop(conn);
             let last_known = pools.last_known(config.statement_timeout);

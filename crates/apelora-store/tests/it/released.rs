@@ -75,6 +75,10 @@ on_engines!(
             on_engine(lab.engine, |target| async move {
                 let source = recorded(release).await;
                 transfer(&source, &target).await;
+                // `db upgrade` looks for a worker first.
+                let before = Store::connect_to_any_version(&target.config).await.unwrap();
+                assert!(!before.activity().await.unwrap().has_worker, "{release}");
+                before.close().await;
                 for lab in [&source, &*target] {
                     assert!(Store::upgrade(&lab.config).await.unwrap().usable, "{release}");
                 }
