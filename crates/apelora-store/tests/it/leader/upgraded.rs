@@ -76,6 +76,29 @@ on_engines!(
     }
 );
 
+on_engines!(
+    [sqlite, postgres, mariadb_only],
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_restart_that_gave_up_before_schema_9_is_settled_once_its_member_was_back(lab: SharedLab) {
+        Store::upgrade_to(&lab.config, Some(8)).await.unwrap();
+        namesakes(&lab, 1, "a", "NULL, NULL").await;
+        for (name, incarnation, step) in
+            [("back", 0, "gave_up"), ("down", 1, "gave_up"), ("lost", 0, "proof_lost")]
+        {
+            lab.sql(&format!(
+                "INSERT INTO apelora_recovery (id, member, incarnation, project, instance, target, start, step, \
+                 attempts, detail, created_at, updated_at) \
+                 VALUES ('{name}', 'a', {incarnation}, 'default', '{name}', 'b', TRUE, '{step}', 0, '', 1, 1)"
+            ))
+            .await;
+        }
+        Store::upgrade(&lab.config).await.unwrap();
+        assert_eq!(lab.texts("SELECT instance FROM apelora_recovery WHERE settled").await, ["back"]);
+        let tried = lab.texts("SELECT tried FROM apelora_recovery WHERE instance <> 'back'").await;
+        assert_eq!(tried, [r#"["b"]"#; 2]);
+    }
+);
+
 async fn check_lost_binding(lab: SharedLab, was_used_by_name: bool) {
     Store::upgrade_to(&lab.config, Some(12)).await.unwrap();
     for (number, name) in (1..).zip(["lost", "moved", "newer", "taken", "mapped"]) {

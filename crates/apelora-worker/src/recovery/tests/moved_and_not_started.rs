@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_fencing::Incarnation;
-use apelora_fencing::recovery::{RecoveryRow, RestartStep};
+use apelora_fencing::recovery::RestartStep;
 use apelora_lab::incus::{ReportedUptime, VolumeLocking};
 
 use super::external_changes::fence_until_starting;
@@ -85,26 +84,4 @@ async fn an_uptime_of_zero_shows_no_boot() {
     wait_secs(300).await;
     assert_eq!(lab.running_on("default", "db").len(), 0);
     assert!(lab.condition("s3").needs_person);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_failure_stored_before_schema_9_does_not_count_once_its_member_was_back() {
-    for step in [RestartStep::GaveUp, RestartStep::ProofLost] {
-        let lab = RecoveryHarness::new(&[plan("db", "s2").stopped()]).await;
-        lab.start_settled_worker().await.kill().await;
-        let old = RecoveryRow::new("s3".into(), Incarnation(0), "default", "db");
-        lab.harness.database.restarts.lock().unwrap().push(RecoveryRow {
-            target: Some("s2".into()),
-            start: true,
-            step,
-            ..old
-        });
-        let _worker = lab.start_worker();
-        wait_secs(100).await;
-        assert!(!lab.condition("s3").needs_person, "{step:?}");
-        lab.fence("s2").await;
-        lab.wait_ended(60, 2).await;
-        let row = lab.row("default", "db");
-        assert_eq!((row.step, row.start), (RestartStep::Done, false), "{step:?}");
-    }
 }
