@@ -5,8 +5,8 @@ mod write_probe;
 
 pub use versions::Activity;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use apelora_fencing::write::RecordOutcome;
@@ -16,6 +16,7 @@ use futures_util::future::BoxFuture;
 use crate::backfill::UpdatePin;
 use crate::engine::clock::{self, micros};
 use crate::engine::{Conn, DbError, Pools, Sql, open, open_for_upgrade};
+use crate::leader::lease_watch::LeaseWatch;
 use crate::long_reads::Turns;
 use crate::node_write::{ChangeNode, Decide, InsertNode};
 use crate::optional_columns::AbsentColumns;
@@ -67,6 +68,7 @@ struct StoreInner {
     version: String,
     /// Offset of the database's clock in microseconds, for tests; normally 0.
     clock_offset: AtomicI64,
+    lease_watch: Mutex<LeaseWatch>,
     /// A read-only store for stale reads from a Galera node that has lost quorum.
     last_known: Option<Store>,
 }
@@ -136,6 +138,7 @@ impl Store {
                     adopted: adopted.clone(),
                     version: version.clone(),
                     clock_offset: AtomicI64::new(0),
+                    lease_watch: Mutex::default(),
                     last_known,
                 }),
             };
@@ -618,6 +621,10 @@ impl Store {
 
     pub(crate) fn clock_offset(&self) -> i64 {
         self.inner.clock_offset.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn lease_watch(&self) -> MutexGuard<'_, LeaseWatch> {
+        self.inner.lease_watch.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn pools(&self) -> &Pools {

@@ -213,6 +213,11 @@ impl Pools {
         }
     }
 
+    /// Whether the database is a Galera cluster.
+    pub(crate) const fn is_replicated(&self) -> bool {
+        self.server.is_replicated
+    }
+
     /// Creates a pool for stale reads from a Galera node that has lost quorum. `None` unless the server can
     /// be such a node.
     ///
@@ -353,8 +358,11 @@ async fn try_session(
     // ProxySQL 3.0.4 answers this itself unless the column has a name.
     let row = conn.fetch_one(sqlx::raw_sql("SELECT @@version AS served_by")).await?;
     let version: String = sqlx::Row::try_get_unchecked(&row, 0)?;
-    let galera = conn.fetch_all(sqlx::raw_sql("SHOW VARIABLES LIKE 'wsrep_sync_wait'")).await?;
-    let server = MySqlServer::new(&version, !galera.is_empty());
+    let galera = conn.fetch_optional(sqlx::raw_sql("SHOW VARIABLES LIKE 'wsrep_on'")).await?;
+    let galera: Option<String> = galera.map(|row| sqlx::Row::try_get_unchecked(&row, 1)).transpose()?;
+    let is_replicated = galera.as_deref() == Some("ON");
+    let server =
+        MySqlServer::new(&version, galera.is_some()).map(|server| MySqlServer { is_replicated, ..server });
     if let Some(server) = server {
         conn.execute(sqlx::raw_sql(AssertSqlSafe(session.mariadb(server)))).await?;
     }

@@ -18,6 +18,8 @@ pub(super) struct MySqlServer {
     pub(super) is_mysql: bool,
     /// Whether it has Galera's variables. It may still be a single server.
     pub(super) has_galera: bool,
+    /// Whether Galera is enabled, so that each connection may see another host's clock.
+    pub(super) is_replicated: bool,
 }
 
 impl MySqlServer {
@@ -25,7 +27,7 @@ impl MySqlServer {
     pub(super) fn new(version: &str, has_galera: bool) -> Option<Self> {
         let is_mysql = !version.contains("MariaDB");
         let numbers = version.split(['.', '-']).map_while(|part| part.parse::<u32>().ok());
-        (!is_mysql || numbers.ge(OLDEST_MYSQL)).then_some(Self { is_mysql, has_galera })
+        (!is_mysql || numbers.ge(OLDEST_MYSQL)).then_some(Self { is_mysql, has_galera, is_replicated: false })
     }
 }
 
@@ -116,9 +118,11 @@ mod tests {
         let session = SessionSettings::new(Duration::from_secs(1));
         for is_mysql in [false, true] {
             assert!(
-                session.mariadb(MySqlServer { is_mysql, has_galera: true }).ends_with("wsrep_sync_wait = 7")
+                session
+                    .mariadb(MySqlServer { is_mysql, has_galera: true, is_replicated: true })
+                    .ends_with("wsrep_sync_wait = 7")
             );
-            assert!(!session.mariadb(MySqlServer { is_mysql, has_galera: false }).contains("wsrep"));
+            assert!(!session.mariadb(MySqlServer { is_mysql, ..MySqlServer::default() }).contains("wsrep"));
         }
     }
 }

@@ -1,5 +1,5 @@
 //! The leader lease, table `apelora_leader_lease`. Its expiry is computed and checked in SQL, on the
-//! database's clock.
+//! database's clock. A Galera cluster has no such clock, so a contender [times the lease itself](super::lease_watch).
 //!
 //! The lease is a row and not an advisory lock, because such a lock ends with its session, and its holder may
 //! not notice.
@@ -8,16 +8,17 @@ use std::time::Duration;
 
 use apelora_fencing::ids::{ClusterId, Epoch, HolderId};
 use apelora_status::VERSION;
-use sea_query::{Expr, ExprTrait, Query};
+use sea_query::{Expr, ExprTrait, Query, SimpleExpr};
 use uuid::Uuid;
 
 use super::LeaseState;
+use super::lease_watch::{RELEASED, Renewal};
 use super::transaction::{IdGenerator, LEASE, LeaderAbort, LeaderTx, LeaderWrite, update_lease};
 use crate::CellKind;
 use crate::engine::clock::micros;
 use crate::engine::{Conn, DbError, DbTime};
 
-/// Takes the leader lease if it has expired, and the database belongs to this version. Returns the new epoch.
+/// Takes the leader lease if its row meets `is_free`, and the database belongs to this version. Returns the new epoch.
 ///
 /// The epoch grows with every acquisition, even if the same process takes the lease again.
 pub(super) async fn acquire(
@@ -25,6 +26,7 @@ pub(super) async fn acquire(
     holder: HolderId,
     host: &str,
     ttl: Duration,
+    is_free: SimpleExpr,
     clock_offset: i64,
 ) -> Result<Option<Epoch>, DbError> {
     let engine = conn.engine();
@@ -37,7 +39,7 @@ pub(super) async fn acquire(
         .value("renewed_at", engine.now(clock_offset))
         .value("touched", Expr::col("touched").add(1))
         .and_where(Expr::col("name").eq(VERSION))
-        .and_where(Expr::col("expires_at").lt(engine.now(clock_offset)))
+        .and_where(is_free)
         .take();
     if conn.execute(&update).await? != 1 {
         return Ok(None);
@@ -90,7 +92,7 @@ pub(super) async fn extend(tx: &mut LeaderTx<'_>, ttl: Duration, clock_offset: i
     tx.conn().execute(&update).await
 }
 
-/// Makes the leader lease expire now, without changing its holder or epoch.
+/// Releases the leader lease, without changing its holder or epoch.
 pub(super) struct EndLease;
 
 impl LeaderWrite for EndLease {
@@ -98,20 +100,33 @@ impl LeaderWrite for EndLease {
 
     async fn run(&self, tx: &mut LeaderTx<'_>, _ids: &mut IdGenerator) -> Result<(), LeaderAbort> {
         let now = tx.now();
-        let values = [("expires_at", now.0.into()), ("touched", Expr::col("touched").add(1))];
+        let values = [
+            ("expires_at", now.0.into()),
+            ("renewed_at", RELEASED.into()),
+            ("touched", Expr::col("touched").add(1)),
+        ];
         Ok(update_lease(tx.conn(), values).await?)
     }
 }
 
-/// Takes the lease away from its holder and frees it for any worker.
+/// Takes the lease away from its holder. That is no release, because a later holder may be missing from the database.
 pub(super) async fn revoke(conn: &mut Conn) -> Result<(), DbError> {
     let values = [
+        ("renewed_at", conn.engine().now(0)),
         ("holder", None::<String>.into()),
         ("epoch", Expr::col("epoch").add(1)),
         ("expires_at", 0_i64.into()),
         ("touched", Expr::col("touched").add(1)),
     ];
     update_lease(conn, values).await
+}
+
+/// Reads the latest renewal.
+pub(super) async fn renewal(conn: &mut Conn) -> Result<Renewal, DbError> {
+    let select = Query::select().columns(["epoch", "renewed_at"]).from(LEASE).take();
+    let mut rows = conn.fetch_rows(LEASE, &select, &[CellKind::Int, CellKind::Int]).await?;
+    let mut row = rows.next().ok_or_else(|| DbError::corrupt(format!("{LEASE} has no row")))?;
+    Ok(Renewal { epoch: row.int()?, renewed_at: row.int()? })
 }
 
 /// Reads the leader lease.

@@ -20,6 +20,7 @@ mod fence_record;
 mod fencing_write;
 mod inventory;
 mod lease;
+pub(crate) mod lease_watch;
 mod member;
 mod member_node;
 mod member_states;
@@ -57,6 +58,7 @@ use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::time::{BootTime, Clock};
 use apelora_fencing::write::{AuditRow, CommitError, Write};
 use futures_util::future::BoxFuture;
+use sea_query::{Expr, ExprTrait as _, SimpleExpr};
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
@@ -328,6 +330,37 @@ fn deadline_nanos(started_at: BootTime, limits: &Limits) -> u64 {
 }
 
 impl Store {
+    /// Whether the database is a Galera cluster. A worker must then call [`Self::lease_left`] often, because the wait
+    /// for the leader lease begins only when this store has seen its last renewal.
+    pub fn is_replicated(&self) -> bool {
+        self.pools().is_replicated()
+    }
+
+    /// Reads the time until this process may take the leader lease, which is zero if it may now.
+    pub fn lease_left<'a>(
+        &'a self,
+        limits: &'a Limits,
+        clock: &'a dyn Clock,
+    ) -> BoxFuture<'a, Result<Duration, StoreError>> {
+        Box::pin(async move { Ok(self.time_lease(limits, clock).await?.0) })
+    }
+
+    /// Like [`Self::lease_left`], and returns the condition that the row must still meet when it is taken.
+    async fn time_lease(
+        &self,
+        limits: &Limits,
+        clock: &dyn Clock,
+    ) -> Result<(Duration, SimpleExpr), DbError> {
+        let mut conn = self.pools().reader(Some(limits.lease_statement)).await?;
+        if !self.is_replicated() {
+            let left = lease::read(&mut conn, self.clock_offset()).await?.expires_in.unwrap_or_default();
+            return Ok((left, Expr::col("expires_at").lt(conn.engine().now(self.clock_offset()))));
+        }
+        let renewal = lease::renewal(&mut conn).await?;
+        let left = self.lease_watch().observe(renewal, clock.boot(), limits.lease_ttl);
+        Ok((left, Expr::col("epoch").eq(renewal.epoch).and(Expr::col("renewed_at").eq(renewal.renewed_at))))
+    }
+
     /// Tries to take the leader lease. Returns `None` if another worker has it or wins the race.
     ///
     /// `holder` must be unique to this run of the process. `clock` is used to track the lease's expiry
@@ -347,24 +380,20 @@ impl Store {
             let clock_offset = self.clock_offset();
             let timeout = Some(limits.lease_statement);
             // Read first, so that candidates do not lock the row that the leader has to renew.
-            let remaining =
-                lease::read(&mut self.pools().reader(timeout).await?, clock_offset).await?.expires_in;
-            if let Some(remaining) = remaining {
-                if remaining > limits.lease_ttl {
-                    lease::cap_expiry(
-                        &mut self.pools().writer(timeout).await?,
-                        limits.lease_ttl,
-                        clock_offset,
-                    )
+            let (remaining, is_free) = self.time_lease(limits, &*clock).await?;
+            if remaining > limits.lease_ttl {
+                lease::cap_expiry(&mut self.pools().writer(timeout).await?, limits.lease_ttl, clock_offset)
                     .await?;
-                }
+            }
+            if !remaining.is_zero() {
                 return Ok(None);
             }
             let started_at = clock.boot();
             let mut conn = self.pools().writer(timeout).await?;
             conn.begin().await?;
             let acquired =
-                lease::acquire(&mut conn, holder, &config.host, limits.lease_ttl, clock_offset).await;
+                lease::acquire(&mut conn, holder, &config.host, limits.lease_ttl, is_free, clock_offset)
+                    .await;
             let epoch = match acquired {
                 Ok(Some(epoch)) => epoch,
                 Ok(None) => {

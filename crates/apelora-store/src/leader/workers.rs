@@ -57,14 +57,15 @@ fn galera_hosts(address: &str) -> Vec<String> {
 }
 
 impl Store {
-    /// Asks a Galera node for its component, which it answers without a quorum too. Returns `None` for other databases.
+    /// Asks a Galera node for its component, which it answers without a quorum too. Returns `None` for other databases,
+    /// and for a node that rejects queries: one that is being stopped has isolated itself, and knows nothing of the network.
     pub fn galera_component(&self) -> BoxFuture<'_, Result<Option<GaleraComponent>, StoreError>> {
         Box::pin(async move {
             let Some(store) = self.local_reads() else { return Ok(None) };
             let (mut conn, mut component) = (store.reader().await?, GaleraComponent::default());
             for sql in [
                 "SHOW GLOBAL STATUS WHERE Variable_name IN ('wsrep_cluster_status', 'wsrep_cluster_size')",
-                "SHOW GLOBAL VARIABLES LIKE 'wsrep_cluster_address'",
+                "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('wsrep_cluster_address', 'wsrep_reject_queries')",
             ] {
                 for row in conn.fetch(Sql::plain(sql), &[CellKind::Text, CellKind::Text]).await? {
                     let cells: Vec<_> = row.into_iter().filter_map(Cell::into_text).collect();
@@ -72,7 +73,9 @@ impl Store {
                     match name.as_str() {
                         "wsrep_cluster_status" => component.is_primary = value == "Primary",
                         "wsrep_cluster_size" => component.size = value.parse().unwrap_or_default(),
-                        _ => component.hosts = galera_hosts(value),
+                        "wsrep_cluster_address" => component.hosts = galera_hosts(value),
+                        _ if value != "NONE" => return Ok(None),
+                        _ => {}
                     }
                 }
             }

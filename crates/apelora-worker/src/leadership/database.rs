@@ -41,7 +41,11 @@ pub(crate) trait DatabaseReader: Send + Sync {
         clock: Arc<dyn Clock>,
     ) -> ReadFuture<'_, Option<Arc<dyn LeaderLease>>>;
     /// Reads the time until the leader lease expires, which is zero if nobody holds it.
-    fn lease_left(&self) -> ReadFuture<'_, Duration>;
+    fn lease_left<'a>(&'a self, clock: &'a dyn Clock) -> ReadFuture<'a, Duration>;
+    /// Whether that time counts from when this worker has seen the last renewal, as on Galera.
+    fn times_lease_itself(&self) -> bool {
+        false
+    }
     /// Reads all fencing rows in one snapshot.
     fn persisted(&self) -> ReadFuture<'_, StoredState>;
     /// Reads the power locks that people hold. Omits members whose locks cannot be read.
@@ -130,9 +134,13 @@ impl DatabaseReader for StoreDatabase {
         .boxed()
     }
 
-    fn lease_left(&self) -> ReadFuture<'_, Duration> {
-        async move { Ok(self.store.lease().await.map_err(|e| e.to_string())?.expires_in.unwrap_or_default()) }
+    fn lease_left<'a>(&'a self, clock: &'a dyn Clock) -> ReadFuture<'a, Duration> {
+        async move { self.store.lease_left(&self.config.limits, clock).await.map_err(|e| e.to_string()) }
             .boxed()
+    }
+
+    fn times_lease_itself(&self) -> bool {
+        self.store.is_replicated()
     }
 
     fn persisted(&self) -> ReadFuture<'_, StoredState> {

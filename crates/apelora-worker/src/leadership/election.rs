@@ -10,7 +10,7 @@ use apelora_fencing::{HolderId, MemberName};
 use apelora_leader::Standby;
 use apelora_leader::event::StepDownCause;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tracing::{info, warn};
 
 use super::cluster::read_cluster;
@@ -27,6 +27,8 @@ use crate::notice::{Notice, StepDownReason};
 const CAMPAIGN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long after the expiry of the leader lease a worker asks for it, so that the database's clock has passed it too.
 const EXPIRY_SLACK: Duration = Duration::from_millis(50);
+/// The pause between two reads of [`watch_renewals`], and so the most by which a takeover is late.
+const RENEWAL_POLL: Duration = Duration::from_millis(200);
 /// The pause after an attempt that has failed although the leader lease is free.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(500);
 /// How long a worker stays out of the election while it cannot tell whether the database is its cluster's.
@@ -64,7 +66,24 @@ pub(crate) async fn run(context: Arc<WorkerContext>, stop: watch::Receiver<bool>
     let (state, states) = watch::channel(ElectionState::default());
     let network = network_watch::run(Arc::clone(&context), states.clone(), stop.clone());
     let reports = self_report::run(Arc::clone(&context), holder, states, stop.clone());
-    tokio::join!(compete(context, holder, &state, stop), reports, network);
+    let renewals = watch_renewals(Arc::clone(&context), stop.clone());
+    tokio::join!(compete(context, holder, &state, stop), reports, network, renewals);
+}
+
+/// Reads the leader lease often enough to see each renewal at once, if the wait for it begins only then.
+async fn watch_renewals(context: Arc<WorkerContext>, mut stop: watch::Receiver<bool>) {
+    let read = async {
+        while context.database.times_lease_itself() {
+            // The election reports a database that does not answer.
+            let left = timed_read(CAMPAIGN_TIMEOUT, context.database.lease_left(&*context.clock)).await;
+            sleep(if left.is_ok() { RENEWAL_POLL } else { CONFLICT_PAUSE }).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = stop.wait_for(|stop| *stop) => {}
+        () = read => {}
+    }
 }
 
 async fn compete(
@@ -241,7 +260,8 @@ impl Follower {
     async fn await_next_attempt(&mut self) {
         let mut next = Instant::now() + self.campaign_interval();
         if std::mem::take(&mut self.is_standby)
-            && let Ok(left) = timed_read(CAMPAIGN_TIMEOUT, self.context.database.lease_left()).await
+            && let Ok(left) =
+                timed_read(CAMPAIGN_TIMEOUT, self.context.database.lease_left(&*self.context.clock)).await
         {
             let wait = if left.is_zero() { CONFLICT_PAUSE } else { left + EXPIRY_SLACK };
             let (expiry, limits) = (Instant::now() + wait, &self.context.config.limits);

@@ -154,7 +154,7 @@ impl DatabaseReader for Arc<FakeDatabase> {
         .boxed()
     }
 
-    fn lease_left(&self) -> ReadFuture<'_, Duration> {
+    fn lease_left<'a>(&'a self, _: &'a dyn Clock) -> ReadFuture<'a, Duration> {
         async move {
             self.answer().await?;
             Ok(self.store.lock().unwrap().lease.expires_at.saturating_sub(self.now()))

@@ -120,7 +120,7 @@ async fn a_standby_leads_as_soon_as_the_lease_has_expired() {
         let _second = harness.start();
         wait_secs(20).await;
         first.kill().await;
-        let left = harness.database.lease_left().await.unwrap();
+        let left = harness.database.lease_left(&*harness.clock).await.unwrap();
         sleep(left.saturating_sub(Duration::from_millis(10))).await;
         assert_eq!(harness.epoch(), 1);
         sleep(Duration::from_millis(200)).await;
@@ -137,7 +137,7 @@ async fn what_a_standby_has_seen_counts_towards_the_grace_period() {
     wait_secs(20).await;
     first.kill().await;
     harness.fail("s3");
-    sleep(harness.database.lease_left().await.unwrap()).await;
+    sleep(harness.database.lease_left(&*harness.clock).await.unwrap()).await;
     wait_secs(19).await;
     assert_eq!(harness.power_off_count(), 0);
     wait_secs(4).await;
