@@ -51,6 +51,9 @@ pub use summary::*;
 pub use switch::*;
 pub use work::*;
 
+/// The header of a successful response that has a warning for the user.
+pub const WARNING_HEADER: &str = "apelora-warning";
+
 #[cfg(test)]
 mod tests {
     use apelora_fencing::ReasonCode;

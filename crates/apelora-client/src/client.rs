@@ -61,6 +61,8 @@ pub struct ClientConfig {
     pub timeout: Duration,
     /// The retry policy for requests that the server refuses temporarily.
     pub retry: RetryPolicy,
+    /// Receives the server's warning about a request that has succeeded. The text is untrusted.
+    pub on_warning: fn(&str),
 }
 
 impl Default for ClientConfig {
@@ -74,6 +76,7 @@ impl Default for ClientConfig {
             plain_http: false,
             timeout: Duration::from_secs(60),
             retry: RetryPolicy::default(),
+            on_warning: |_| {},
         }
     }
 }
@@ -300,7 +303,12 @@ impl Client {
     pub(crate) async fn call(&self, call: &ApiCall) -> Result<Answer, ClientError> {
         let is_typed = call.typed_feature.is_some() && self.has_typed_api().await?;
         match self.send(call, is_typed).await {
-            Ok(answer) => Ok(answer),
+            Ok(answer) => {
+                let warning =
+                    answer.headers.get(apelora_api::WARNING_HEADER).and_then(|value| value.to_str().ok());
+                warning.into_iter().for_each(self.config.on_warning);
+                Ok(answer)
+            }
             Err(error) => Err(self.explain_error(call, error).await),
         }
     }

@@ -135,6 +135,13 @@ impl FlashMessage {
         Self { tone: Tone::Wrong, text: text.into() }
     }
 
+    /// Adds a warning to any `notice`.
+    pub fn with_warning(notice: Option<&Self>, warning: &str) -> Self {
+        Self::warning(
+            notice.map_or_else(|| warning.to_owned(), |notice| format!("{} {warning}", notice.text)),
+        )
+    }
+
     /// Renders the notice at the top of the page. If `notice` is `None`, the notice area stays empty.
     pub(crate) fn render(notice: Option<&Self>) -> Markup {
         html! {

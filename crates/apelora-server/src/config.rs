@@ -121,6 +121,8 @@ pub struct ServerConfig {
     pub settings: Vec<SettingStatus>,
     /// Is false while this host's accounts are older than those of the other hosts. Logins wait for it.
     pub has_caught_up: Option<tokio::sync::watch::Receiver<bool>>,
+    /// With Apelora's replicated database: the Unix socket on which this host's agent confirms changes.
+    pub confirmation_socket: Option<PathBuf>,
     /// The backups and certificates of this host, for the verdict.
     pub upkeep: Option<tokio::sync::watch::Receiver<apelora_status::upkeep::Upkeep>>,
 }
@@ -144,6 +146,7 @@ impl ServerConfig {
             simulation: None,
             settings: Vec::new(),
             has_caught_up: None,
+            confirmation_socket: None,
             upkeep: None,
         }
     }

@@ -18,6 +18,7 @@ mod cluster;
 mod config;
 mod config_files;
 mod connection_slots;
+mod durability;
 mod entry_gauges;
 mod error;
 mod gateway;

@@ -4,6 +4,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use apelora_api::WARNING_HEADER;
 use apelora_maintenance::json;
 use axum::Extension;
 use axum::body::Body;
@@ -20,6 +21,7 @@ use tracing::error;
 
 use crate::Microversion;
 use crate::accept_header::{Accept, ErrorFormat};
+use crate::durability::Unconfirmed;
 use crate::error::{ApiError, GATE_HEADER, Refusal};
 use crate::microversion::{LEGACY_HEADER, MAXIMUM_HEADER, MINIMUM_HEADER};
 
@@ -47,6 +49,9 @@ pub(crate) struct Success {
     next: Option<String>,
     /// Whether to omit the version headers and request ids, as for OPTIONS.
     omit_api_headers: bool,
+    pub(crate) unconfirmed: Unconfirmed,
+    /// A text for the user, sent in the header [`WARNING_HEADER`].
+    pub(crate) warning: Option<&'static str>,
 }
 
 impl Success {
@@ -91,6 +96,11 @@ impl Success {
         Self { status, ..self }
     }
 
+    /// Sets what happens if the request's change is not confirmed.
+    pub(crate) fn if_unconfirmed(self, unconfirmed: Unconfirmed) -> Self {
+        Self { unconfirmed, ..self }
+    }
+
     /// Returns the body, or empty bytes if the response has none.
     pub(crate) fn into_body(self) -> Bytes {
         self.body.unwrap_or_default()
@@ -116,6 +126,8 @@ impl Success {
             location: None,
             next: None,
             omit_api_headers: false,
+            unconfirmed: Unconfirmed::default(),
+            warning: None,
         }
     }
 
@@ -199,6 +211,9 @@ impl ResponseContext {
         let next = success.next.as_deref().map(|next| format!("<{next}>; rel=\"next\""));
         if let Some(next) = next.and_then(|next| HeaderValue::try_from(next).ok()) {
             headers.insert(LINK, next);
+        }
+        if let Some(warning) = success.warning {
+            headers.insert(WARNING_HEADER, HeaderValue::from_static(warning));
         }
         let streamed = success.take_streamed();
         if let Some(body) = &success.body {

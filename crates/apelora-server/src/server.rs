@@ -205,7 +205,10 @@ fn router(api: Arc<Api>, open_pages: Arc<OpenPages>) -> Router {
     let (cluster, document) = cluster::routes().split_for_parts();
     let document = openapi::document(document);
     let service = json::to_string(&api.versions.service()).unwrap_or_default();
-    let apis = cluster.fallback(baremetal::dispatch).with_state(Arc::clone(&api.app));
+    let apis = cluster
+        .fallback(baremetal::dispatch)
+        .with_state(Arc::clone(&api.app))
+        .layer(from_fn_with_state(Arc::clone(&api.app), crate::durability::confirm));
     let pages = ui::routes(&api, open_pages, apis.clone(), &document);
     let apis = apis
         .layer(from_fn_with_state(Arc::clone(&api), request_pipeline::serve))

@@ -1,5 +1,6 @@
 """Finds the typed maintenance API of a Bare Metal service, and sends requests to it."""
 
+import logging
 import re
 import time
 import urllib.parse
@@ -121,6 +122,8 @@ class MaintenanceApi(adapter.Adapter):
         began, tries = time.monotonic(), 1
         while True:
             response = super().request(url, method, **kwargs)
+            if warning := response.headers.get("Apelora-Warning"):
+                logging.getLogger(__name__).warning("Warning: %s", warning)
             late = time.monotonic() - began + RETRY_PAUSE > RETRY_LIMIT
             if not _is_temporary(response) or late or tries == MAX_TRIES:
                 return response

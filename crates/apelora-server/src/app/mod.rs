@@ -54,6 +54,8 @@ pub(crate) struct App {
     audit_retention: Option<Duration>,
     /// Whether a new notification target may get its secrets over plain HTTP.
     pub(crate) plain_http: bool,
+    /// See [`ServerConfig::confirmation_socket`].
+    pub(crate) confirmation_socket: Option<std::path::PathBuf>,
     has_majority: bool,
     refusals: Arc<Repeats<RefusedRequest>>,
     history_turn: Arc<tokio::sync::Mutex<()>>,
@@ -77,6 +79,7 @@ impl App {
             upkeep: config.upkeep.clone(),
             audit_retention: config.audit_retention,
             plain_http: config.plain_http,
+            confirmation_socket: config.confirmation_socket.clone(),
             has_majority: true,
             refusals: Arc::default(),
             history_turn: Arc::default(),

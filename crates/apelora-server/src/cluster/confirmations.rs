@@ -26,7 +26,9 @@ use super::extractors::{AllowedRequest, Json, member_name};
 use super::members;
 use super::snapshot::ClusterSnapshot;
 use crate::app::RETRY_AFTER;
+use crate::durability::Unconfirmed;
 use crate::error::ApiError;
+use crate::response::Success;
 use crate::{args, authorise};
 
 /// Maximum length, in characters, of the reason that a user gives for a confirmation.
@@ -167,7 +169,7 @@ pub(super) async fn dismiss(
 pub(super) async fn take_shutdown_lock(
     call: AllowedRequest,
     Path(name): Path<String>,
-) -> Result<Json<ShutdownLock>, ApiError> {
+) -> Result<Success, ApiError> {
     call.request.query().deny_unknown(&[])?;
     let operator = authority(&call);
     // As for every power lock, no policy file can lower this.
@@ -183,7 +185,8 @@ pub(super) async fn take_shutdown_lock(
         .map_err(|error| database_error(&error, &member))?
         .ok_or_else(|| ApiError::not_found(format!("Member {member} could not be found.")))?;
     info!(member = ?member.as_str(), user = ?operator.user, "a member shuts down");
-    Ok(Json(ShutdownLock { member: member.to_string(), node_uuid: lock.node_uuid }))
+    Json(ShutdownLock { member: member.to_string(), node_uuid: lock.node_uuid })
+        .if_unconfirmed(Unconfirmed::Passes)
 }
 
 /// Audits a step of a member that restores itself after its shutdown.
@@ -197,7 +200,7 @@ pub(super) async fn take_shutdown_lock(
 pub(super) async fn report_restore(
     call: AllowedRequest,
     Path(name): Path<String>,
-) -> Result<Json<RestoreReport>, ApiError> {
+) -> Result<Success, ApiError> {
     call.request.query().deny_unknown(&[])?;
     let operator = authority(&call);
     if operator.scope != Some(Scope::System) {
@@ -209,7 +212,7 @@ pub(super) async fn report_restore(
     let audited =
         call.app.store().audit_restore(&member, (report.ended, &report.reason), &operator, &stamp).await;
     audited.map_err(|error| database_error(&error, &member))?;
-    Ok(Json(report))
+    Json(report).if_unconfirmed(Unconfirmed::Passes)
 }
 
 /// Marks a member's distrusted BMC as trusted again.

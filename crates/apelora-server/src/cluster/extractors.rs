@@ -12,6 +12,7 @@ use tracing::error;
 
 use crate::app::App;
 use crate::authorise::{RuleName, VisibleNodes};
+use crate::durability::Unconfirmed;
 use crate::error::ApiError;
 use crate::request::AuthenticatedRequest;
 use crate::response::{Success, json_text};
@@ -63,6 +64,13 @@ impl FromRequestParts<Arc<App>> for AllowedRequest {
 
 /// A 200 response with the wrapped value as its JSON body.
 pub(super) struct Json<T>(pub(super) T);
+
+impl<T: Serialize> Json<T> {
+    /// See [`Success::if_unconfirmed`].
+    pub(super) fn if_unconfirmed(self, unconfirmed: Unconfirmed) -> Result<Success, ApiError> {
+        Ok(Success::json(json_text(&self.0)?).if_unconfirmed(unconfirmed))
+    }
+}
 
 impl<T: Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {

@@ -7,7 +7,9 @@ use tracing::warn;
 use super::confirmations::{authority, parse_body, parse_reason, write_error};
 use super::extractors::{AllowedRequest, Json};
 use crate::app::store_error;
+use crate::durability::Unconfirmed;
 use crate::error::ApiError;
+use crate::response::Success;
 
 /// Ends the dry run of all workers, except those that run with `--dry-run`. The leader follows with its next pass.
 #[utoipa::path(
@@ -29,8 +31,8 @@ pub(super) async fn enable(call: AllowedRequest) -> Result<Json<Switch>, ApiErro
     request_body = SetSwitch,
     responses((status = 200, description = "HA is disabled", body = Switch))
 )]
-pub(super) async fn disable(call: AllowedRequest) -> Result<Json<Switch>, ApiError> {
-    set(&call, false).await.map(Json)
+pub(super) async fn disable(call: AllowedRequest) -> Result<Success, ApiError> {
+    Json(set(&call, false).await?).if_unconfirmed(Unconfirmed::Warns)
 }
 
 async fn set(call: &AllowedRequest, enabled: bool) -> Result<Switch, ApiError> {

@@ -13,6 +13,7 @@ use tracing::{error, info};
 use super::confirmations::authority;
 use super::extractors::{AllowedRequest, Json};
 use crate::app::{RETRY_AFTER, store_error};
+use crate::durability::Unconfirmed;
 use crate::error::ApiError;
 use crate::messages;
 use crate::response::{Success, json_text};
@@ -120,10 +121,7 @@ pub(super) async fn remove(
     request_body = TestTarget,
     responses((status = 200, description = "Whether the target accepted the message", body = TestedTarget))
 )]
-pub(super) async fn test(
-    call: AllowedRequest,
-    Path(name): Path<String>,
-) -> Result<Json<TestedTarget>, ApiError> {
+pub(super) async fn test(call: AllowedRequest, Path(name): Path<String>) -> Result<Success, ApiError> {
     call.request.query().deny_unknown(&[])?;
     if !call.request.strict_object()?.is_empty() {
         return Err(ApiError::bad_request("The body has no fields; send {}"));
@@ -132,7 +130,8 @@ pub(super) async fn test(
     call.app.store().audit_target_test(&target, &operator, &call.app.stamp()).await.map_err(write_error)?;
     let outcome = messages::send_test(&call.app, &target, operator.label()).await;
     let delivered = outcome.is_ok();
-    Ok(Json(TestedTarget { name, delivered, answer: outcome.unwrap_or_else(|failure| failure.cause) }))
+    Json(TestedTarget { name, delivered, answer: outcome.unwrap_or_else(|failure| failure.cause) })
+        .if_unconfirmed(Unconfirmed::Passes)
 }
 
 /// Describes a target to which nothing has been sent.

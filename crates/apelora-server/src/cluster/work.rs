@@ -21,8 +21,10 @@ use super::snapshot::ClusterSnapshot;
 use crate::Microversion;
 use crate::app::{App, RequestContext, binding_remedy};
 use crate::authorise::{self, authorise};
+use crate::durability::Unconfirmed;
 use crate::error::ApiError;
 use crate::request_pipeline::with_own_deadline;
+use crate::response::Success;
 
 /// How long a conditional lock waits for the leader's next pass.
 const PASS_WAIT: Duration = Duration::from_secs(15);
@@ -65,7 +67,7 @@ fn with_work<T>(
 pub(super) async fn lock_if_safe(
     call: AllowedRequest,
     Path(name): Path<String>,
-) -> Result<Json<TakenLock>, ApiError> {
+) -> Result<Success, ApiError> {
     authorise(&call.caller, authorise::MEMBER_GET, None)?;
     authorise(&call.caller, call.access.rule, None)?;
     call.request.query().deny_unknown(&[])?;
@@ -95,11 +97,12 @@ pub(super) async fn lock_if_safe(
     let cx = RequestContext { caller: &call.caller, rule: call.access.rule, version: Microversion::MAX };
     let entry =
         with_own_deadline(call.app.add_lock_exclusively(cx, &node.uuid, &operation, require_no_lock)).await?;
-    Ok(Json(TakenLock {
+    Json(TakenLock {
         member: member.to_string(),
         node_uuid: node.uuid.clone(),
         entry_uuid: entry.uuid.to_string(),
-    }))
+    })
+    .if_unconfirmed(Unconfirmed::Warns)
 }
 
 /// Returns a snapshot without objections, from a pass that began after this call. So it shows a crash of seconds ago.

@@ -13,6 +13,7 @@ use super::batch::{Batch, BatchResult, Failure};
 use super::forms::{error_text, respond, unknown_action};
 use super::pages::PageRequest;
 use crate::authorise::{ENTRY_ADD, authorise, authority};
+use crate::durability::confirm_existing;
 use crate::error::ApiError;
 use crate::request_pipeline::with_own_deadline;
 use crate::response::Success;
@@ -89,7 +90,12 @@ async fn add_unless_present(page: &PageRequest, node: &str, form: &Form) -> Resu
     let viewer = page.plain_viewer();
     let mut hold = apelora_pages::new_hold(form, &viewer);
     match Clash::find(&viewer, &hold, &entries) {
-        Some(clash) if clash.is_same => return Ok(Outcome::Present),
+        Some(clash) if clash.is_same => {
+            return confirm_existing(&page.pages.app)
+                .await
+                .map(|()| Outcome::Present)
+                .map_err(Failure::of_change);
+        }
         Some(clash) if !clash.is_accepted_by(form) => {
             return Err(Failure::because_of(clash.entry, clash.refusal(&viewer)));
         }

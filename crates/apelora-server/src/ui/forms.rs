@@ -79,12 +79,12 @@ where
     F: Future<Output = Result<Success, ApiError>>,
 {
     match result {
-        Ok(None) => {
+        Ok(None) if page.warning.get().is_none() => {
             let done = form.action().map(FormAction::as_str).unwrap_or_default();
             Ok(Success::see_other(&format!("{}?done={done}", page.path())))
         }
-        Ok(Some(notice)) => {
-            page.notice = Some(notice);
+        Ok(notice) => {
+            page.notice = notice.or_else(|| form.action().map(FlashMessage::success));
             with_own_deadline(render(page)).await
         }
         Err(error) => {

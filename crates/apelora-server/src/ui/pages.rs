@@ -1,6 +1,6 @@
 //! The handlers of the pages. Each one requests JSON from the API and renders it.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use apelora_api::{
     AuditRow, AuditTrail, MaintenanceEntries, MaintenanceEntry, MemberDetail, Members, PastStates, Status,
@@ -109,6 +109,8 @@ pub(super) struct PageRequest {
     pub(super) notice: Option<FlashMessage>,
     /// The refused form, which the page shows again.
     pub(super) form: Form,
+    /// The warning of the API about a change that this request has made.
+    pub(super) warning: OnceLock<&'static str>,
 }
 
 impl FromRequestParts<Pages> for PageRequest {
@@ -119,7 +121,7 @@ impl FromRequestParts<Pages> for PageRequest {
             parts.extensions.get().cloned().ok_or_else(ApiError::internal)?;
         let query = Form::parse(request.request.uri.query().unwrap_or_default().as_bytes());
         let notice = FormAction::parse(query.get("done")).map(FlashMessage::success);
-        Ok(Self { pages: pages.clone(), request, notice, form: Form::default() })
+        Ok(Self { pages: pages.clone(), request, notice, form: Form::default(), warning: OnceLock::new() })
     }
 }
 
@@ -150,7 +152,12 @@ impl PageRequest {
         let Ok(response) = self.pages.apis.call(Arc::new(request).into_http(Extensions::new())).await;
         let outcome = request_pipeline::take_outcome(response);
         let error = match outcome {
-            Ok(success) => return success.buffered().await,
+            Ok(success) => {
+                if let Some(warning) = success.warning {
+                    self.warning.get_or_init(|| warning);
+                }
+                return success.buffered().await;
+            }
             Err(error) => error,
         };
         self.pages.app.audit_refusal(&error).await;
@@ -203,7 +210,9 @@ impl PageRequest {
     /// Returns the page's user, without the verdict.
     pub(super) fn plain_viewer(&self) -> Viewer {
         let viewer = viewer::for_caller(&self.pages.app, &self.request.caller);
-        Viewer { notice: self.notice.clone(), form: self.form.clone(), ..viewer }
+        let warned =
+            self.warning.get().map(|warning| FlashMessage::with_warning(self.notice.as_ref(), warning));
+        Viewer { notice: warned.or_else(|| self.notice.clone()), form: self.form.clone(), ..viewer }
     }
 
     pub(super) async fn viewer(&self) -> Viewer {

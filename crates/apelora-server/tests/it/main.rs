@@ -17,6 +17,7 @@ mod client;
 mod cloud;
 mod confirmations;
 mod coverage;
+mod durability;
 mod fake_worker;
 mod fields;
 mod gate;

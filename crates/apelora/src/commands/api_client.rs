@@ -23,7 +23,9 @@ pub(super) fn configure(
 ) -> Result<(ClientConfig, Format), CommandError> {
     let variables = environment.clone();
     let (settings, _) = common.config.load(environment)?;
-    Ok((ClientUser::config_or_cloud(&variables, settings, print_message)?, common.output.format))
+    let config = ClientUser::config_or_cloud(&variables, settings, print_message)?;
+    let on_warning = |warning: &str| print_message(&format!("warning: {}", printable(warning)));
+    Ok((ClientConfig { on_warning, ..config }, common.output.format))
 }
 
 /// Runs client requests to completion, blocking the current thread.
