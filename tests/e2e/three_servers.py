@@ -13,6 +13,7 @@ import contextlib
 import gzip
 import itertools
 import json
+import os
 import random
 import re
 import statistics
@@ -22,7 +23,6 @@ from database import three_changes
 from harness import equal, eventually
 from three_databases import PostgresLab, SingleDatabaseLab
 from three_hosts import ANSWER_SECONDS, HOSTS, Lab, Leases, Load, NoDatabase, poll
-from three_watchdog import check_decisions
 
 LABS = {'short': Lab, 'long': Lab, 'changes': Lab, 'galera': Lab, 'random': Lab, 'single': SingleDatabaseLab, 'postgres': PostgresLab}
 RANDOM_FAULTS = ('power', 'cut', 'in', 'out', 'pair', 'two', 'database', 'killed', 'frozen', 'worker', 'donor')
@@ -62,8 +62,10 @@ def backup():
     for path in in_turn + foreign:
         path.parent.mkdir(exist_ok=True)
         path.touch()
-    file.unlink()
+    abandoned = file.rename(f'{file}.1.part')
+    os.utime(abandoned, (0, 0))
     LAB.on(2, 'apelora-galera', 'backup')
+    assert not abandoned.exists()
     [new] = set(file.parent.rglob('*.gz')) - {*in_turn, *foreign}
     assert new.stat().st_size and [path for path in in_turn + foreign if not path.exists()] == in_turn[:1]
 
@@ -96,9 +98,6 @@ def restore():
     LAB.on(1, 'truncate', '--size=1T', f'{file}.image')
     assert 'empty, damaged' in db('restore', f'{file}.image', code=1)
     LAB.on(1, 'rm', f'{file}.image')
-    LAB.on(1, 'apelora-galera', 'load', '0000abcd', file)
-    assert 'HA is not disabled' in LAB.on(1, 'apelora-galera', 'swap', '0000abcd', f'{file}.old', code=1)
-    LAB.on(1, 'apelora-galera', 'unload', '0000abcd')
     kept = re.search(r'kept as (\S+)\.', db('restore', file))[1]
     poll(lambda: names() == [[('before-backup',)]] * len(HOSTS), 30, 'every host has the backup')
     db('restore', kept)
@@ -351,6 +350,38 @@ def donor():
     print(f'# {load}')
 
 
+def restart_of_one():
+    watch = leases()
+    epoch, host = watch.epoch, next(host for host in HOSTS if host != watch.host)
+    data = LAB.files(host) / 'mysql'
+    view = (data / 'gvwstate.dat').read_text()
+    with Load(LAB, 1) as load:
+        LAB.on(host, 'systemctl', 'stop', 'mariadb')
+        equal((data / 'gvwstate.dat').read_text(), view)
+        assert re.search(r'seqno: +\d+\nsafe_to_bootstrap: 0', (data / 'grastate.dat').read_text()), 'no clean shutdown'
+        LAB.on(host, 'systemctl', 'start', 'mariadb')
+        LAB.healthy()
+    equal(watch.epoch, epoch)
+    print(f'# {load}')
+
+
+def clocks_differ():
+    """The standby workers see what they would if their clocks were an hour ahead. The frozen leader has not renewed."""
+    watch = leases()
+    epoch, leader, other = watch.epoch, watch.host, next(host for host in HOSTS if host != watch.host)
+    renewal = 'SELECT renewed_at FROM apelora_leader_lease'
+    before = LAB.sql(other, renewal)
+    poll(lambda: LAB.sql(other, renewal) != before, 30, 'a renewal')
+    LAB.on(leader, 'systemctl', 'kill', '--signal=STOP', 'apelora-worker')
+    try:
+        LAB.sql(other, 'UPDATE apelora_leader_lease SET expires_at = expires_at - 3600000000')
+        time.sleep(12)
+        equal(watch.epoch, epoch)
+        LAB.sql(other, 'UPDATE apelora_leader_lease SET expires_at = expires_at + 3600000000')
+    finally:
+        LAB.on(leader, 'systemctl', 'kill', '--signal=CONT', 'apelora-worker')
+
+
 def watchdog_restarts(*hosts):
     """The reason of each restart by the watchdogs of these hosts."""
     for host in hosts:
@@ -448,7 +479,7 @@ def all_lose_power():
 
 
 def orderly_stop_of_all():
-    """As before planned work on the power supply: the one that stopped last starts first, by itself."""
+    """As before planned work on the power supply: the database returns by itself."""
     for host in HOSTS:
         LAB.on(host, 'systemctl', 'stop', 'mariadb')
     LAB.run('off', *HOSTS)
@@ -457,7 +488,7 @@ def orderly_stop_of_all():
 
 
 def one_is_lost():
-    """After a power cut of all hosts, one does not return. The others wait, until a person decides."""
+    """After a power cut of all hosts, one does not return. An operator decides before the agents do."""
     with Load(LAB) as load:
         time.sleep(3)
         LAB.power_off(*HOSTS)
@@ -465,16 +496,15 @@ def one_is_lost():
         time.sleep(10)
         assert not any(LAB.is_healthy(host) for host in (2, 3))
         for arguments, cause in (
-                (['recover'], "need 'recover --force'"),
-                (['position'], 'apelora config share'),
-                (['recover', '--force', f'{LAB.address(3)}=x:1'], 'apelora config share'),
-                (['join'], 'apelora host add'),
-                (['recover', '--force', '--lost', LAB.address(2)], 'is this host'),
-                (['recover', '--force', '--lost', LAB.address(9)], 'is no host of this database'),
-                (['recover', '--force', '--lost', LAB.address(3)], 'its database is running')):
-            refused = LAB.on(2, 'apelora-galera', *arguments, code=1)
+                (['--lost', LAB.address(2)], 'is this host'),
+                (['--lost', LAB.address(9)], 'is no host of this database'),
+                (['--lost', LAB.address(3)], 'its database is running')):
+            refused = LAB.on(2, 'apelora-galera', 'recover', '--force', *arguments, code=1)
             assert cause in refused, refused
-        told = LAB.on(2, 'apelora-galera', 'recover', '--force', '--lost', LAB.address(1), limit=300)
+        force = ['apelora-galera', 'recover', '--force', '--lost', LAB.address(1)]
+        assert '--force' in LAB.on(2, 'apelora-galera', 'recover', code=2)
+        assert 'confirm with --yes' in LAB.on(2, *force, code=2)
+        told = LAB.on(2, *force, '--yes', limit=300)
         assert 'works' in told, told
         # The lost host returns after all. Its old data do not.
         LAB.power_on(1)
@@ -557,8 +587,8 @@ def suite_cases(is_long):
     yield 'a host writes a backup', backup
     yield 'a backup is restored on all hosts, and then what it has replaced', restore
     yield 'the verdict calls all three protected', all_protected
-    yield 'the watchdog kills only a database that stays stuck', lambda: check_decisions(LAB)
-    yield 'the databases take turns to stop', lambda: three_changes.stops_take_turns(LAB)
+    yield 'a restart of one database keeps its view, and the leader its lease', restart_of_one
+    yield 'a lease that looks expired on one clock is not taken', clocks_differ
     yield 'the leading host loses its power: its instances run elsewhere', \
         lambda: failure_rounds(['power'] * (3 if is_long else 1), returns=is_long)
     if is_long:
@@ -585,7 +615,6 @@ def cases(scenario, count):
         case 'short' | 'long':
             yield from suite_cases(scenario == 'long')
         case 'changes':
-            yield 'the watchdog kills only a database that stays stuck', lambda: check_decisions(LAB)
             yield 'one of them does not return', one_is_lost
             yield 'all hosts are stopped in order', orderly_stop_of_all
         case 'galera' | 'single':

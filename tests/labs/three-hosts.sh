@@ -15,6 +15,9 @@
 # Host I is named hI and has the address NET.1I. HOSTS_DIR (/tmp/apelora-hosts), HOSTS_TAG (ah, prefix of the namespaces) and
 # HOSTS_NET (198.18.254, inside the namespaces only) allow a second lab. The files of host I are in HOSTS_DIR/hI, the logs of its
 # services in HOSTS_DIR/hI/log.
+#
+# With HOSTS_DISKS=1, each host has its database on a file system of its own, whose unsynced data a power cut drops. That
+# of host 1 is in memory, and so faster than the others. This needs loop devices and python3.
 set -eu -o pipefail
 
 DIR=${HOSTS_DIR:-/tmp/apelora-hosts} TAG=${HOSTS_TAG:-ah} NET=${HOSTS_NET:-198.18.254}
@@ -25,6 +28,8 @@ hosts() { seq 1 "$(cat "$DIR/hosts" 2>/dev/null || echo 0)"; }
 # The first process of a host; all others end with it.
 first() { cat "$DIR/h$1/first" 2>/dev/null; }
 is_on() { local pid; pid=$(first "$1") && [[ -n $pid && -e /proc/$pid/ns/pid ]]; }
+has_disks() { [[ -n ${HOSTS_DISKS:-} ]]; }
+image() { if [[ $1 = 1 ]]; then echo "/dev/shm/apelora-$TAG.img"; else echo "$DIR/h$1/disk.img"; fi; }
 inside() { local pid; pid=$(first "$1"); shift; nsenter --target "$pid" --mount --uts --ipc --net --pid "$@"; }
 
 make() {
@@ -73,6 +78,14 @@ introduce_agents() {
 # files I: the folders that a host does not share with this machine.
 files() {
   local own=$DIR/h$1
+  if has_disks; then
+    mkdir -p "$own/disk"
+    truncate --size 2G "$(image "$1")"
+    mkfs.ext4 -q -b 4096 "$(image "$1")"
+    mount -o loop "$(image "$1")" "$own/disk"
+    mkdir "$own"/disk/{mysql,galera,backups}
+    ln -s "$own"/disk/{mysql,galera,backups} "$own"
+  fi
   mkdir -p "$own"/{etc,run,mysql,apelora,galera,backup-notes,backups,tmp,log,enabled}
   chmod 1777 "$own/tmp"
   # The services cannot announce themselves there, so the agent stores no report in the database.
@@ -104,7 +117,8 @@ power_on() {
   rm -rf "${own:?}"/run/*
   mkdir -p "$own"/run/{mysqld,bin,lock}
   chown mysql:mysql "$own/run/mysqld"
-  install -m 755 "$ROOT/tests/labs/systemctl" "$ROOT/packaging/galera/apelora-galera" "$own/run/bin"
+  install -m 755 "$ROOT/tests/labs/systemctl" "$own/run/bin"
+  ln -s apelora "$own/run/bin/apelora-galera"
   : >"$own/run/bin/apelora"
   # shellcheck disable=SC2016 # the inner shell's
   ip netns exec "$TAG$1" unshare --mount --uts --ipc --pid --fork --mount-proc setsid bash -c '
@@ -117,6 +131,8 @@ power_on() {
     mount --bind "$own/backup-notes" /var/lib/apelora-backup
     mount --bind "$own/backups" /var/backups
     mount --bind "$own/mysql" /var/lib/mysql
+    # These copies would keep the old disks of other hosts alive.
+    findmnt --raw --noheadings --output TARGET | grep "/h[0-9]/disk$" | xargs -r umount --lazy
     mkdir -p "$own/run/host"
     mount --bind "$own" "$own/run/host"
     mount --bind "$own/etc" /etc
@@ -137,7 +153,24 @@ power_on() {
   ip -n "${TAG}0" link set "p$1" up
 }
 
-power_off() {
+# Stops the file systems at once, without flushing their journals (EXT4_IOC_SHUTDOWN).
+stop_disks() {
+  python3 - "$DIR" "$@" <<'PYTHON'
+import fcntl, os, struct, sys
+for disk in [os.open(f"{sys.argv[1]}/h{host}/disk", os.O_RDONLY) for host in sys.argv[2:]]:
+    fcntl.ioctl(disk, 0x8004587D, struct.pack("I", 2))
+PYTHON
+}
+
+# Other mount namespaces may still hold the old file system, so the host gets a copy of what has reached its disk.
+remount_disk() {
+  cp --sparse=always "$(image "$1")" "$(image "$1").new"
+  umount --lazy "$DIR/h$1/disk"
+  mv "$(image "$1").new" "$(image "$1")"
+  mount -o loop "$(image "$1")" "$DIR/h$1/disk"
+}
+
+end_processes() {
   local i pid
   for i; do ip -n "${TAG}0" link set "p$i" down; done
   for i; do ! is_on "$i" || kill -KILL "$(first "$i")"; done
@@ -148,10 +181,18 @@ power_off() {
   done
 }
 
+power_off() {
+  local i
+  ! has_disks || stop_disks "$@"
+  end_processes "$@"
+  for i; do ! has_disks || remount_disk "$i"; done
+}
+
 remove() {
   local i
   # shellcheck disable=SC2046 # one word each
-  [[ -z $(hosts) ]] || power_off $(hosts) || true
+  [[ -z $(hosts) ]] || end_processes $(hosts) || true
+  for i in $(hosts); do ! has_disks || { umount --lazy "$DIR/h$i/disk" || true; rm -f "$(image "$i")"; }; done
   for i in 0 $(hosts); do ip netns del "$TAG$i" 2>/dev/null || true; done
   rm -rf "${DIR:?}"
 }

@@ -265,7 +265,8 @@ const HOSTS: Link = Some(("Guide: the hosts", "hosts#when-a-host-is-away"));
 const REPLACE: Link = Some(("Guide: replace a server", "hosts#replace-remove-grow"));
 const UPGRADE: Link = Some(("Guide: upgrade", "install#upgrades"));
 const BACKUPS: Link = Some(("Guide: backups", "install#backups"));
-const UNREPLICATED: Link = Some(("Runbook: lost commits", "runbooks/night#a-backup-may-hold-lost-commits"));
+const UNREPLICATED: Link =
+    Some(("Runbook: lost commits", "runbooks/site-outage#a-backup-may-hold-lost-commits"));
 const EXPIRY: Link = Some(("Guide: certificates", "security#what-expires"));
 const DELIVERY: Link = Some(("Guide: notifications", "messages#delivery"));
 const OLD_HOLDS: Link = Some(("Guide: forgotten holds", "holds#find-forgotten-holds"));

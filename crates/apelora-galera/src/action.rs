@@ -9,8 +9,8 @@ use crate::{Attempt, AttemptId, Consent, Hold, Node, Report, Situation, Survey};
 
 /// How long Galera gets to form a primary component by itself when all hosts are reachable.
 pub const ALL_HOSTS_WAIT: Duration = Duration::from_secs(20);
-/// How long a missing host gets to boot.
-pub const MISSING_HOST_WAIT: Duration = Duration::from_secs(180);
+/// How long a missing host gets to boot. A recovery with it needs neither the precautions nor full state transfers.
+pub const MISSING_HOST_WAIT: Duration = Duration::from_secs(60);
 /// How long a bootstrapped MariaDB gets to start serving.
 pub const BOOTSTRAP_WAIT: Duration = Duration::from_secs(120);
 

@@ -34,6 +34,11 @@ pub fn diagnose(survey: &Survey, name: &dyn Fn(IpAddr) -> String) -> Diagnosis {
     let problem = proposers.find_map(|(host, report)| Some((host, report.record.problem.as_ref()?)));
     let (cause, command) = match (&situation, problem) {
         (Situation::Serving(host), _) => not_joined(survey, &name(*host)),
+        _ if survey.order().is_none() && 2 * survey.silent().len() >= survey.own.hosts.len() => (
+            "There is no database quorum. Power the others on, or repair the network between them."
+                .to_owned(),
+            Some(STATUS_COMMAND.to_owned()),
+        ),
         (Situation::Blocked { blocker, .. }, _) => blocked(survey, blocker, &missing, name),
         (_, Some((host, problem))) => {
             (format!("MariaDB cannot start on {}: {problem}.", name(host)), Some(STATUS_COMMAND.to_owned()))
@@ -44,11 +49,13 @@ pub fn diagnose(survey: &Survey, name: &dyn Fn(IpAddr) -> String) -> Diagnosis {
             None,
         ),
         (_, None) => {
-            let minutes = MISSING_HOST_WAIT.as_secs() / 60;
-            let text = format!(
-                "If that lasts for {minutes} minutes, the database will be recovered automatically without it."
-            );
-            (text, None)
+            let seconds = MISSING_HOST_WAIT.as_secs();
+            (
+                format!(
+                    "If that lasts for {seconds} s, the database will be recovered automatically without it."
+                ),
+                None,
+            )
         }
     };
     let works_elsewhere = matches!(situation, Situation::Serving(_));
@@ -110,14 +117,10 @@ fn blocked(
     // An order leaves a reachable host without data out by itself, so the command also works on that host.
     let missing = &missing.iter().copied().filter(|host| survey.report(*host).is_none()).collect();
     match blocker {
-        Blocker::SeveralMissing => force("The database is not recovered automatically without several hosts.", missing),
-        Blocker::Disabled => force("The setting database_recover_without_host forbids a recovery without it.", missing),
+        Blocker::TooManyMissing => force("Too many hosts are missing for an automatic recovery.", missing),
         Blocker::MayBePrimary if missing.is_empty() => force("Its lost data may have been the newest.", missing),
         Blocker::MayBePrimary => {
             force("It may have the newest data, or may still be running the database alone.", missing)
-        }
-        Blocker::MissingHasNoGate => {
-            force("Its agent was not running, so it may not back its data up when it returns.", missing)
         }
         Blocker::NotConfirmed(host) => force(&format!("{} was not given with --lost.", name(*host)), missing),
         Blocker::UnknownOutcome(host) => {

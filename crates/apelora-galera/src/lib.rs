@@ -28,30 +28,38 @@
 //!   saved view and its `safe_to_bootstrap` flag.
 //! * A missing host is left out only if the participants prove that it is in no primary component: see
 //!   [`View`]. Only an operator's [`Order`] replaces that proof.
+//! * Without an order, the participants are most of the hosts, so two attempts always share one.
 //!
-//! # Why no commit is lost silently
+//! # Why no acknowledged change is lost
+//!
+//! A user's change [is on two disks](is_confirmed) before it is acknowledged, and an automatic recovery leaves at most
+//! one host out. The leader's writes and shutdown locks are not confirmed; the precautions of a recovery cover them.
 //!
 //! A recovery without some host gives the cluster a new id, so that host can only rejoin by a full state transfer.
 //! Before any start, a host backs its data up unless a running peer is known to [contain](History::contains) it.
 
 mod action;
 mod admission;
+mod confirmation;
 mod diagnosis;
 mod position;
 mod record;
 mod report;
 mod situation;
 pub mod start;
+mod status;
 mod view;
 pub mod watchdog;
 
 pub use action::{ALL_HOSTS_WAIT, Action, BOOTSTRAP_WAIT, MISSING_HOST_WAIT, next_action};
 pub use admission::{Admission, Discard, PEER_WAIT, admit};
+pub use confirmation::is_confirmed;
 pub use diagnosis::{Diagnosis, STATUS_COMMAND, describe_rival, diagnose};
 pub use position::{Fork, History, Position};
 pub use record::{Attempt, AttemptId, Backup, Consent, Data, Hold, Measurement, Record};
 pub use report::{Answer, Node, Order, Report, Survey};
 pub use situation::{Blocker, Situation};
+pub use status::Status;
 pub use view::View;
 
 #[cfg(test)]

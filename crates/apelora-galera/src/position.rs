@@ -50,6 +50,9 @@ pub struct Fork {
     pub from: Position,
     /// The id of the new cluster.
     pub to: String,
+    /// Whether the agents decided on it, so that no acknowledged commit was left behind.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_automatic: bool,
 }
 
 /// The forks that a host knows of, oldest first.
@@ -60,7 +63,7 @@ pub struct History(Vec<Fork>);
 impl History {
     /// Adds a fork, unless it is known.
     pub fn add(&mut self, fork: Fork) {
-        if !self.0.contains(&fork) {
+        if !self.is_recovered(&fork.to) {
             self.0.push(fork);
         }
         self.0.drain(..self.0.len().saturating_sub(FORKS_KEPT));
@@ -101,6 +104,14 @@ impl History {
     pub fn contains(&self, newer: &Position, older: &Position) -> bool {
         let mut known = std::iter::once(newer).chain(self.ancestry(&newer.cluster));
         known.any(|position| position.cluster == older.cluster && position.seqno >= older.seqno)
+    }
+
+    /// Whether a backup of a node at `older` can have acknowledged commits that a node at `newer` lacks.
+    ///
+    /// Only an automatic recovery rules that out for the commits that it has left behind.
+    pub fn may_have_lost(&self, newer: &Position, older: &Position) -> bool {
+        let is_harmless = |fork: &Fork| fork.is_automatic && fork.from.cluster == older.cluster;
+        !self.contains(newer, older) && !self.lineage(&newer.cluster).0.iter().any(is_harmless)
     }
 
     fn origin(&self, cluster: &str) -> Option<&Position> {

@@ -65,6 +65,13 @@ pub struct Attempt {
     pub is_forced: bool,
 }
 
+impl Attempt {
+    /// The fork by which this attempt has given the cluster the new id `to`.
+    pub fn fork(&self, to: String) -> Fork {
+        Fork { from: self.position.clone(), to, is_automatic: !self.is_forced }
+    }
+}
+
 /// A host's promise to take part in no other bootstrap. It never expires.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Consent {
@@ -97,8 +104,10 @@ pub struct Record {
     pub ended: Vec<AttemptId>,
     /// Whether the saved view and `safe_to_bootstrap` are void, because another node may have been bootstrapped.
     pub has_withdrawn: bool,
-    /// Whether the saved view is void, because a clean stop has begun. Galera's deletion of the file is not durable.
+    /// Whether the saved view is void, because a clean leave has begun. Galera's deletion of the file is not durable.
     pub is_leaving: bool,
+    /// The text of `gvwstate.dat` while an isolated MariaDB shuts down, until it is back in that file.
+    pub kept_view: Option<String>,
     /// Whether MariaDB has started, but has not been seen serving since.
     pub is_joining: bool,
     /// The saved view that MariaDB was started with.
@@ -115,8 +124,8 @@ pub struct Record {
     pub unaudited: Option<Attempt>,
     /// The backups that are kept until the node has joined a cluster.
     pub backups: Vec<Backup>,
-    /// The hosts that are known to have a start gate. Any other would lose its data when it returns.
-    pub gated_peers: BTreeSet<IpAddr>,
+    /// Whether the database has had a second host since `apelora setup` or a forced recovery.
+    pub has_had_peer: bool,
     /// Why the start gate has last refused to start MariaDB.
     pub problem: Option<String>,
 }
@@ -219,6 +228,7 @@ impl Record {
         if let Some(consent) = &mut self.consent {
             consent.is_bootstrapped = true;
         }
+        self.has_had_peer = self.consent.as_ref().is_some_and(|consent| !consent.attempt.is_forced);
         self.count_start(None);
     }
 

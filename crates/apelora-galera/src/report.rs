@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Attempt, Position, Record, View};
+use crate::{Attempt, Position, Record, Status, View};
 
 /// The state of a host's MariaDB.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -22,19 +22,12 @@ pub enum Node {
 }
 
 impl Node {
-    /// Interprets MariaDB's `wsrep_` status and the variable `wsrep_cluster_address`, as rows of name and value.
-    pub fn of_status(rows: &str) -> Self {
-        let value = |name| {
-            let mut pairs = rows.lines().filter_map(|row| row.split_once('\t'));
-            pairs.find(|(known, _)| *known == name).map_or("", |(_, value)| value.trim())
-        };
-        let state = value("wsrep_local_state_comment");
-        let has_data = ["Synced", "Donor/Desynced", "Joined"].contains(&state);
-        let position = format!("{}:{}", value("wsrep_cluster_state_uuid"), value("wsrep_last_committed"));
-        if value("wsrep_cluster_status") == "Primary" && has_data {
-            Position::parse(&position)
-                .map_or_else(|| Self::Busy("its position is unknown".to_owned()), Self::Serving)
-        } else if state.is_empty() || value("wsrep_cluster_address").is_empty() {
+    /// Interprets the status of a MariaDB that answers.
+    pub fn of_status(status: &Status) -> Self {
+        let state = status.state();
+        if status.is_primary() && ["Synced", "Donor/Desynced", "Joined"].contains(&state) {
+            status.position().map_or_else(|| Self::Busy("its position is unknown".to_owned()), Self::Serving)
+        } else if status.is_unreplicated() {
             Self::Busy("MariaDB is running without replication".to_owned())
         } else if state == "Inconsistent" {
             Self::Busy("Galera has found the data to be inconsistent".to_owned())
@@ -71,7 +64,7 @@ pub struct Report {
     pub view: Option<View>,
     /// The first two numbers of MariaDB's version.
     pub series: Option<(u32, u32)>,
-    /// Whether the settings allow an automatic recovery without a missing host.
+    /// Always true. An agent of 0.4.0 reads no report without it.
     pub allows_missing_host: bool,
     /// The order of a command that is running on this host.
     pub order: Option<Order>,
@@ -156,17 +149,5 @@ impl Survey {
     /// The attempts that their proposers have not ended.
     pub fn open_attempts(&self) -> impl Iterator<Item = &Attempt> {
         self.reports().filter_map(|(host, report)| report.record.own_attempt(host))
-    }
-
-    /// Updates the set of hosts that are known to have a start gate.
-    ///
-    /// A running host without an agent may have lost its package. During an outage, it may only be booting.
-    pub fn update_gated_peers(&self, gated: &mut BTreeSet<IpAddr>) {
-        let is_serving = matches!(self.own.node, Node::Serving(_));
-        gated.retain(|host| {
-            self.peers.get(host).is_some_and(|answer| *answer == Answer::Silent || !is_serving)
-        });
-        gated
-            .extend(self.peers.iter().filter(|(_, answer)| answer.report().is_some()).map(|(host, _)| *host));
     }
 }

@@ -10,14 +10,10 @@ use crate::{Answer, Data, Node, Report, Survey};
 /// Why a recovery needs an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Blocker {
-    /// More than one host is missing.
-    SeveralMissing,
-    /// The setting forbids a recovery without a host.
-    Disabled,
+    /// Several hosts are missing, or one of only two.
+    TooManyMissing,
     /// The saved views do not prove that the missing host is in no primary component.
     MayBePrimary,
-    /// The missing host is not known to have a start gate, so it could lose its data when it returns.
-    MissingHasNoGate,
     /// An operator's order does not name this unreachable host.
     NotConfirmed(IpAddr),
     /// This host is running, but has no agent that can take part.
@@ -151,17 +147,15 @@ fn check_participants(survey: &Survey, missing: &BTreeSet<IpAddr>) -> Result<Con
 
 /// Checks that it is safe to recover without the `missing` hosts.
 fn check_missing(survey: &Survey, missing: &BTreeSet<IpAddr>) -> Result<(), Blocker> {
-    let Some(host) = missing.first().filter(|_| survey.order().is_none()) else { return Ok(()) };
-    let survivors = || participants(survey, missing).map(|(_, report)| report);
-    let views: Vec<_> = survivors().map(Report::valid_view).collect();
-    if missing.len() > 1 {
-        Err(Blocker::SeveralMissing)
+    if missing.is_empty() || survey.order().is_some() {
+        return Ok(());
+    }
+    let views: Vec<_> = participants(survey, missing).map(|(_, report)| report.valid_view()).collect();
+    // An acknowledged commit may be on only two hosts. And of two hosts, each could recover without the other.
+    if missing.len() > 1 || views.len() < 2 {
+        Err(Blocker::TooManyMissing)
     } else if !excludes_other_primary(&views) {
         Err(Blocker::MayBePrimary)
-    } else if !survivors().all(|report| report.allows_missing_host) {
-        Err(Blocker::Disabled)
-    } else if !survivors().any(|report| report.record.gated_peers.contains(host)) {
-        Err(Blocker::MissingHasNoGate)
     } else {
         Ok(())
     }

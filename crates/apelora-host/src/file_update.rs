@@ -49,6 +49,12 @@ pub(crate) fn write_public_file(path: &Path, content: &[u8]) -> io::Result<()> {
     Staged::new(path.to_owned(), Access { user: None, group: None, mode: 0o644 }, content, None)?.commit()
 }
 
+/// Replaces or creates a file atomically, for the user and the group that own `like`.
+pub(crate) fn write_as(path: &Path, content: &[u8], like: &fs::Metadata) -> io::Result<()> {
+    let access = Access { user: Some(like.uid()), group: Some(like.gid()), mode: 0o660 };
+    Staged::new(path.to_owned(), access, content, None)?.commit()
+}
+
 /// Replaces or creates a file atomically with mode 0600, whatever is in its place. It follows no symlink.
 pub(crate) fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
     Staged::new(path.to_owned(), Access { user: None, group: None, mode: 0o600 }, content, None)?.commit()

@@ -47,8 +47,10 @@ pub(crate) fn describe(recovery: &Recovery) -> Content {
         [] => "No host was missing.".to_owned(),
         missing => format!("Missing database hosts: {}.", list(missing)),
     });
-    if !may_have_lost_commits {
-        lines.push("No commits were lost. No action required.".to_owned());
+    // The agents leave out one host at most, and every confirmed change is on two.
+    if !(*may_have_lost_commits && *is_manual) {
+        let what = if *may_have_lost_commits { "No confirmed change was" } else { "No commits were" };
+        lines.push(format!("{what} lost. No action required."));
         return Content::new(Topic::RecoveryMissed, &title, lines);
     }
     lines.extend([

@@ -48,6 +48,9 @@ impl DatabaseRecovery {
             missing => format!(", without {}", missing.join(", ")),
         };
         let loss = match self.new_cluster {
+            Some(_) if !self.is_manual => {
+                "No confirmed change was lost. The leader's last writes may have been, so stored proofs of fencing were discarded."
+            }
             Some(_) => "The last commits may have been lost, so stored proofs of fencing were discarded.",
             None => "No commits were lost.",
         };

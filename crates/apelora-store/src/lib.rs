@@ -14,6 +14,7 @@
 //! any sequence of changes in milliseconds. A retried transaction writes the same rows, because all ids
 //! derive from the request's stamp. In return, each change reads all entries of the node, which are few.
 
+mod administration;
 mod adopt;
 mod backfill;
 mod config;
@@ -49,6 +50,7 @@ mod store;
 mod table;
 mod windows;
 
+pub use administration::administer;
 pub use adopt::{AccountOwner, IronicDatabase, OwnTables, Removal, RemovalError};
 pub use backfill::{BackfillProgress, BackfillReport};
 pub use config::{DatabaseUrl, Engine, StoreConfig};

@@ -200,7 +200,7 @@ pub(crate) enum Command {
         /// Directory for the files. It is created if it is missing
         folder: PathBuf,
     },
-    /// Make a decision or take a step for the script `apelora-galera`.
+    /// The commands of `apelora-galera`, for a copy of this binary under another name.
     #[command(subcommand, hide = true)]
     Galera(GaleraCommand),
 }

@@ -1,8 +1,10 @@
 """Three or five hosts with Galera, agents and Apelora servers, and the observers that judge an outage."""
 
 import collections
+import concurrent.futures
 import contextlib
 import gzip
+import http.client
 import http.server
 import itertools
 import json
@@ -19,8 +21,11 @@ RECEIVER_PORT = 8099
 
 
 class OutageLab(Lab):
-    def __init__(self, name, size):
+    def __init__(self, name, size, has_disks=False):
+        """With `has_disks`, a power cut drops what a host's disk has not synced."""
         super().__init__(name)
+        if has_disks:
+            self.environment["HOSTS_DISKS"] = "1"
         self.hosts = tuple(range(1, size + 1))
         self.notifications = []
         self.receivers = []
@@ -40,17 +45,10 @@ class OutageLab(Lab):
         poll(lambda: self.notifications, 120, "the first notification arrives")
         for host in self.hosts:
             poll((self.files(host) / "apelora/notification-targets.json").exists, 60, f"h{host} copies the target")
-        self.sql(1, "CREATE TABLE writes (id INT PRIMARY KEY)")
         self.writer, self.primaries = Writer(self), Primaries(self)
         self.observers = [self.writer, self.primaries]
         for observer in self.observers:
             observer.start()
-        for host in self.hosts:
-            poll(
-                lambda host=host: len(self.record(host).get("gated_peers", [])) == len(self.hosts) - 1,
-                60,
-                f"h{host} knows the other agents",
-            )
 
     def receive_on(self, host):
         """A webhook on the host's loopback, which no network fault affects."""
@@ -86,8 +84,12 @@ class OutageLab(Lab):
         self.without_power.difference_update(hosts)
 
     def stop_cleanly(self, host):
-        """The stand-in for systemd does not run ExecStop itself."""
-        self.on(host, "sh", "-c", "MAINPID=1 apelora-galera before-stop; systemctl stop mariadb")
+        self.on(host, "systemctl", "stop", "mariadb")
+
+    def leave(self, host):
+        """Stops MariaDB without its unit, so that Galera leaves cleanly and deletes the saved view."""
+        self.on(host, "systemctl", "kill", "--signal=TERM", "mariadb")
+        poll(lambda: self.on(host, "systemctl", "show", "ActiveState", "mariadb") == "inactive\n", 60, "it has ended")
 
     def isolate(self, host):
         self.run("cut", host)
@@ -171,57 +173,74 @@ class OutageLab(Lab):
 
 
 class Writer(threading.Thread):
-    """Inserts numbers through every host in turn, and remembers which host acknowledged each."""
+    """Creates numbered nodes through the servers of all hosts at once, and remembers which host acknowledged each."""
 
     def __init__(self, lab):
         super().__init__(daemon=True)
         self.lab, self.stopping = lab, threading.Event()
         self.numbers = itertools.count(1)
         self.acknowledged = {}
+        self.pause = 1
+
+    @contextlib.contextmanager
+    def pausing(self, seconds):
+        """Changes the pause between two writes through a host, from 2 s before the block to its end."""
+        self.pause, usual = seconds, self.pause
+        time.sleep(2)
+        try:
+            yield
+        finally:
+            self.pause = usual
 
     def run(self):
-        for host in itertools.cycle(self.lab.hosts):
-            if self.stopping.wait(0.1):
-                return
-            with contextlib.suppress(NoDatabase):
-                self.write(host)
+        def keep_writing(host):
+            while not self.stopping.wait(self.pause):
+                if self.write(host) is None:
+                    time.sleep(0.2)
+
+        with concurrent.futures.ThreadPoolExecutor(len(self.lab.hosts)) as pool:
+            list(pool.map(keep_writing, self.lab.hosts))
 
     def write(self, host):
+        """Returns the number of the write if it was acknowledged."""
         number = next(self.numbers)
-        self.lab.sql(host, f"INSERT INTO writes VALUES ({number})")
-        self.acknowledged[number] = host
-        return number
+        with contextlib.closing(self.lab.api(host)) as api, contextlib.suppress(OSError, http.client.HTTPException):
+            if api("POST", "/v1/nodes", {"driver": "fake-hardware", "name": f"write-{number}"}).status == 201:
+                self.acknowledged[number] = host
+                return number
+        return None
 
-    def judge(self, missing):
-        """Every acknowledged write is on all hosts, or in the reported backup of a host that was missing.
+    def judge(self, missing, is_forced):
+        """Every acknowledged write is on all hosts. Only a forced recovery may leave one in a reported backup instead.
 
         Returns the number of writes that are only in a backup. Like an operator, it then deletes the backups.
         """
+        assert self.is_alive(), "the writes have ended early"
         acknowledged, lab = set(self.acknowledged), self.lab
         stored = collections.Counter()
         for host in lab.hosts:
-            rows = lab.sql(host, "SET STATEMENT wsrep_sync_wait = 7 FOR SELECT id FROM writes")
-            stored.update(number for (number,) in rows if number in acknowledged)
+            rows = lab.sql(host, "SET STATEMENT wsrep_sync_wait = 7 FOR SELECT name FROM nodes")
+            stored.update(numbers_in(str(rows)) & acknowledged)
         assert set(stored.values()) <= {len(lab.hosts)}, "the hosts have different data"
         lost, saved = acknowledged - set(stored), set()
         for host in lab.hosts:
             for file in lab.reported_backups(host):
-                assert host in missing, f"h{host} reports {file.name}, but was not missing"
-                saved |= numbers_in(file)
+                assert is_forced and host in missing, f"h{host} reports {file.name}, but no operator has left it out"
+                saved |= numbers_in(gzip.decompress(file.read_bytes()).decode())
                 file.unlink()
-        assert lost <= saved, f"writes were lost silently: { ({n: self.acknowledged[n] for n in lost - saved}) }"
+        assert lost <= saved, f"acknowledged writes were lost: { ({n: self.acknowledged[n] for n in lost - saved}) }"
         for number in lost:
             del self.acknowledged[number]
         for host in lab.hosts:
             poll(lambda host=host: not lab.reported_backups(host), 30, f"h{host} stops reporting a deleted backup")
-            left = list(lab.files(host).glob("backups/apelora/before-rejoin-*.gz"))
-            assert not left, f"h{host} keeps a backup that it does not report: {left}"
+            for file in lab.files(host).glob("backups/apelora/before-rejoin-*.gz"):
+                assert host in missing and not is_forced, f"h{host} keeps {file.name}, and does not report it"
+                file.unlink()
         return len(lost)
 
 
-def numbers_in(backup):
-    statements = re.findall(r"INSERT INTO `writes` VALUES([^;]*);", gzip.decompress(backup.read_bytes()).decode())
-    return {int(number) for values in statements for number in re.findall(r"\d+", values)}
+def numbers_in(text):
+    return {int(number) for number in re.findall(r"'write-(\d+)'", text)}
 
 
 class Primaries(threading.Thread):

@@ -11,7 +11,7 @@ from harness import equal
 from three_hosts import poll
 
 # The agents' wait for a missing host, and what a recovery may add on a busy machine.
-RECOVERY_SECONDS = 180 + 150
+RECOVERY_SECONDS = 60 + 150
 FORCE = r"apelora-galera recover --force(?: --lost [\d.]+)*"
 
 
@@ -24,7 +24,7 @@ def others(lab, *hosts):
     return [host for host in lab.hosts if host not in hosts]
 
 
-def finish(lab, missing=()):
+def finish(lab, missing=(), is_forced=False):
     """Repairs every fault, and judges the outage. Returns the number of writes that are only in a backup."""
     lab.heal()
     for host in sorted(lab.without_power):
@@ -34,7 +34,7 @@ def finish(lab, missing=()):
             poll(lambda host=host: lab.is_synced(host), 240, f"h{host} rejoins")
     lab.healthy()
     lab.primaries.judge()
-    return lab.writer.judge(missing)
+    return lab.writer.judge(missing, is_forced)
 
 
 def wait_until_works(lab, hosts, seconds=RECOVERY_SECONDS):
@@ -68,23 +68,38 @@ def restart(lab, delays):
     at_once(one, lab.hosts)
 
 
-def shut_down_without_quorum(lab):
-    """The switch fails before a UPS stops the hosts, so Galera marks none as the last."""
+def shut_down_without_quorum(lab, stop):
+    """The switch fails before a UPS stops the hosts."""
     at_once(lab.isolate, lab.hosts)
     poll(lambda: not any(map(lab.is_synced, lab.hosts)), 60, "no host has quorum")
-    at_once(lab.stop_cleanly, lab.hosts)
+    at_once(stop, lab.hosts)
     lab.power_off(*lab.hosts)
     lab.heal()
 
 
+def acknowledged_write(lab, host):
+    return poll(lambda: lab.writer.write(host), 60, f"h{host} acknowledges a write")
+
+
 def shut_down_in_order(lab, order):
-    """Returns a write that only the last host has."""
-    for host in order[:-1]:
+    """The last two hosts acknowledge a write that the others lack."""
+    for host in order[:-2]:
         lab.stop_cleanly(host)
-    number = lab.writer.write(order[-1])
-    lab.stop_cleanly(order[-1])
+    acknowledged_write(lab, order[-1])
+    for host in order[-2:]:
+        lab.stop_cleanly(host)
     lab.power_off(*lab.hosts)
-    return number
+
+
+def leave_in_order(lab):
+    """The stops bypass the unit, so h3 ends up alone."""
+    for host in lab.hosts:
+        lab.leave(host)
+    lab.power_off(*lab.hosts)
+
+
+def force(lab, host, command):
+    return lab.on(host, *command.split(), "--yes", limit=300)
 
 
 # Written cases. Each begins and ends with a healthy cluster of three hosts.
@@ -99,13 +114,13 @@ def overlapping_restarts_end_within_two_minutes(lab):
         finish(lab)
 
 
-def all_hosts_return_after_a_shutdown_without_quorum(lab):
+def all_hosts_return_without_saved_views(lab):
     recoveries, restores, since = (
         lab.audited("database.recovered"),
         lab.audited("database.restored"),
         len(lab.notifications),
     )
-    shut_down_without_quorum(lab)
+    shut_down_without_quorum(lab, lab.leave)
     lab.power_on(*lab.hosts)
     wait_until_works(lab, lab.hosts)
     finish(lab)
@@ -113,15 +128,58 @@ def all_hosts_return_after_a_shutdown_without_quorum(lab):
     notified(lab, "recovered automatically", since)
 
 
-def the_last_host_is_missing_and_one_command_recovers(lab):
-    number = shut_down_in_order(lab, [1, 2, 3])
+def the_last_host_of_a_shutdown_stays_dead(lab):
+    since = len(lab.notifications)
+    shut_down_in_order(lab, [1, 2, 3])
+    lab.power_on(1)
+    equal(diagnosed(lab, 1, "Power the others on")["command"], None)
+    lab.power_on(2)
+    began = time.monotonic()
+    assert diagnosed(lab, 1, "recovered automatically without it")["is_automatic"]
+    assert f"No action required yet. h3 ({lab.address(3)}) is unreachable." in lab.on(1, "apelora", "status", code=3)
+    assert "Unreachable:" not in lab.on(2, "apelora-galera", "status", code=1)
+    wait_until_works(lab, [1, 2])
+    print(f"# the database works {time.monotonic() - began:.0f} s after the second host's boot")
+    notified(lab, "No confirmed change was lost", since)
+    finish(lab, missing=[3])
+
+
+def a_change_needs_a_second_host(lab):
+    lab.on(2, "systemctl", "stop", "apelora-agent")
+    assert lab.writer.write(1)
+    lab.on(3, "systemctl", "stop", "apelora-agent")
+    answer = lab.api(1)("POST", "/v1/nodes", {"driver": "fake-hardware", "name": "unconfirmed"})
+    assert answer.status == 503 and "The outcome is unknown" in answer.text, answer
+    lab.api(2).must(200, "GET", "/v1/nodes/unconfirmed")
+    assert "warning: The change is in effect" in lab.on(1, "apelora", "disable", "--reason", "test")
+    for host in 2, 3:
+        lab.on(host, "systemctl", "start", "apelora-agent")
+    assert "warning" not in lab.on(1, "apelora", "disable", "--reason", "test")
+
+
+def a_peer_confirms_only_what_it_has_flushed(lab):
+    """strace holds up each flush of h2 and h3. Galera's own commit does not wait for them."""
+    delay = "timeout 20 strace -fq -o /tmp/flushes -e fsync,fdatasync -e inject=fsync,fdatasync:delay_enter=12s"
+    with lab.writer.pausing(25), concurrent.futures.ThreadPoolExecutor() as pool:
+        for host in 2, 3:
+            pool.submit(lab.on, host, "sh", "-c", f"{delay} -p $(pidof mariadbd)", code=None)
+        time.sleep(4)
+        answer = lab.api(1)("POST", "/v1/nodes", {"driver": "fake-hardware", "name": "unflushed"})
+        assert answer.status == 503 and "the change was made" in answer.text, answer
+    assert "(DELAYED)" in (lab.files(2) / "tmp/flushes").read_text()
+    acknowledged_write(lab, 1)
+    finish(lab)
+
+
+def the_last_host_to_leave_is_missing_and_one_command_recovers(lab):
+    leave_in_order(lab)
     lab.power_on(1, 2)
     outage = diagnosed(lab, 1, "may have the newest data")
     equal((outage["missing"], outage["is_automatic"]), ([f"h3 ({lab.address(3)})"], False))
     equal(outage["command"], f"apelora-galera recover --force --lost {lab.address(3)}")
     assert outage["command"] in lab.on(2, "apelora-galera", "status", code=1)
-    assert "was not given with --lost" in lab.on(1, "apelora-galera", "recover", "--force", code=1)
-    assert "one at a time" in lab.on(1, *outage["command"].split())
+    assert "was not given with --lost" in lab.on(1, "apelora-galera", "recover", "--force", "--yes", code=1)
+    assert "one at a time" in force(lab, 1, outage["command"])
     wait_until_works(lab, [1, 2])
 
     # h3 was the last to shut down, but must neither start alone, nor lose its data because its backup fails.
@@ -133,7 +191,8 @@ def the_last_host_is_missing_and_one_command_recovers(lab):
     diagnosed(lab, 3, "must be backed up")
     assert not lab.status(3) and lab.works([1, 2])
     backups.unlink()
-    assert finish(lab, missing=[3]) > 0 and number not in lab.writer.acknowledged
+    poll(lambda: lab.reported_backups(3), 120, "h3 reports its backup")
+    finish(lab, missing=[3], is_forced=True)
 
 
 def a_power_cut_is_recovered_without_one_host(lab):
@@ -142,7 +201,6 @@ def a_power_cut_is_recovered_without_one_host(lab):
     lab.power_on(1, 2)
     began = time.monotonic()
     assert diagnosed(lab, 1, "recovered automatically without it")["is_automatic"]
-    notified(lab, r"h3 \(", since)
     assert not lab.status(1) and not lab.status(2), "the survivors have not waited for a slow boot"
     # The first bootstrap is killed after the cluster has got its new id.
     chosen = poll(lambda: next((h for h in (1, 2) if lab.record(h)["needs_precautions"]), None), 240, "a bootstrap")
@@ -155,31 +213,22 @@ def a_power_cut_is_recovered_without_one_host(lab):
     finish(lab, missing=[3])
 
 
-def the_setting_leaves_a_missing_host_to_the_operator(lab):
-    settings = lab.files(2) / "etc/apelora/apelora.toml"
-    settings.write_text(settings.read_text() + "database_recover_without_host = false\n")
+def a_minority_waits_for_the_others(lab):
     since = len(lab.notifications)
     lab.power_off(*lab.hosts)
-    lab.power_on(1, 2)
-    diagnosed(lab, 1, "database_recover_without_host")
-    equal(notified(lab, FORCE, since)[1], f"apelora-galera recover --force --lost {lab.address(3)}")
-    time.sleep(90)
-    assert not any(lab.record(host)["hold"] or lab.status(host) for host in (1, 2))
-    senders = [host for host, text in lab.notifications[since:] if re.search(FORCE, text)]
-    equal(sorted(senders), [1, 2], "the hosts that have notified")
-    settings.write_text("")
+    lab.power_on(1)
+    notified(lab, "Power the others on", since)
+    assert not lab.record(1)["hold"] and not any("--force" in text for _, text in lab.notifications[since:])
+    lab.power_on(2, 3)
     finish(lab)
 
 
 def a_stopped_database_or_agent_prevents_a_recovery(lab):
-    shut_down_without_quorum(lab)
+    shut_down_without_quorum(lab, lab.leave)
     lab.power_on(*lab.hosts)
     lab.on(3, "systemctl", "stop", "apelora-agent")
     diagnosed(lab, 1, f"agent on h3 ({lab.address(3)}) is not running")
-    # A node that waits for others does not react to SIGTERM.
-    lab.on(
-        2, "sh", "-c", "systemctl stop --no-block mariadb; systemctl kill --signal=KILL mariadb; systemctl stop mariadb"
-    )
+    lab.stop_cleanly(2)
     lab.on(3, "systemctl", "start", "apelora-agent")
     diagnosed(lab, 1, f"MariaDB is stopped on h2 ({lab.address(2)})")
     time.sleep(30)
@@ -190,20 +239,20 @@ def a_stopped_database_or_agent_prevents_a_recovery(lab):
 
 
 def a_consent_survives_a_reboot_until_an_order(lab):
-    shut_down_without_quorum(lab)
+    shut_down_without_quorum(lab, lab.leave)
     lab.power_on(*lab.hosts)
     chosen = poll(lambda: next((h for h in lab.hosts if lab.record(h)["consent"]), None), 120, "a proposal")
     # The frozen start gate cannot bootstrap.
-    lab.on(chosen, "pkill", "-STOP", "-f", "^apelora galera gate")
+    lab.on(chosen, "pkill", "-STOP", "-f", "^apelora-galera before-start")
     rest = others(lab, chosen)
     poll(lambda: any(lab.record(host)["consent"] for host in rest), 60, "a consent")
     lab.power_off(*lab.hosts)
     bound = next(host for host in rest if lab.record(host)["consent"])
     lab.power_on(*rest)
     command = diagnosed(lab, bound, "whose outcome is unknown")["command"]
-    lab.on(bound, *command.split())
+    force(lab, bound, command)
     wait_until_works(lab, rest)
-    finish(lab, missing=[chosen])
+    finish(lab, missing=[chosen], is_forced=True)
 
 
 def a_host_that_was_only_cut_off_saves_its_data(lab):
@@ -221,8 +270,8 @@ def a_host_of_a_different_recovery_is_not_overwritten(lab):
     """The documented limit: the lost hosts return together while the recovered one is off."""
     lab.power_off(*lab.hosts)
     lab.power_on(1)
-    lab.on(1, "apelora-galera", "recover", "--force", "--lost", lab.address(2), "--lost", lab.address(3))
-    number = lab.writer.write(1)
+    force(lab, 1, f"apelora-galera recover --force --lost {lab.address(2)} --lost {lab.address(3)}")
+    number = acknowledged_write(lab, 1)
     lab.power_off(1)
     lab.power_on(2, 3)
     wait_until_works(lab, [2, 3])
@@ -230,14 +279,14 @@ def a_host_of_a_different_recovery_is_not_overwritten(lab):
     diagnosed(lab, 1, "different recoveries")
     assert not lab.status(1)
     lab.on(1, "apelora-galera", "rejoin")
-    assert finish(lab, missing=lab.hosts) > 0 and number not in lab.writer.acknowledged
+    assert finish(lab, missing=lab.hosts, is_forced=True) > 0 and number not in lab.writer.acknowledged
 
 
 def the_last_host_looks_for_a_cluster_if_there_are_no_agents(lab):
     for host in lab.hosts:
         lab.on(host, "sh", "-c", "systemctl disable apelora-agent; systemctl stop apelora-agent")
     # It finds only waiting nodes, and starts alone.
-    shut_down_in_order(lab, [1, 2, 3])
+    leave_in_order(lab)
     lab.power_on(1, 2)
     poll(lambda: ":4567" in lab.on(1, "ss", "-Hltn"), 60, "h1 is waiting")
     lab.power_on(3)
@@ -246,11 +295,13 @@ def the_last_host_looks_for_a_cluster_if_there_are_no_agents(lab):
         lab.on(host, "systemctl", "enable", "--now", "apelora-agent")
 
 
-SHORT = [all_hosts_return_after_a_shutdown_without_quorum, the_last_host_is_missing_and_one_command_recovers]
+SHORT = [a_change_needs_a_second_host, all_hosts_return_without_saved_views, the_last_host_of_a_shutdown_stays_dead]
 LONG = [
+    a_peer_confirms_only_what_it_has_flushed,
     overlapping_restarts_end_within_two_minutes,
+    the_last_host_to_leave_is_missing_and_one_command_recovers,
     a_power_cut_is_recovered_without_one_host,
-    the_setting_leaves_a_missing_host_to_the_operator,
+    a_minority_waits_for_the_others,
     a_stopped_database_or_agent_prevents_a_recovery,
     a_consent_survives_a_reboot_until_an_order,
     a_host_that_was_only_cut_off_saves_its_data,
@@ -277,7 +328,26 @@ def clean_shutdown(lab, rng, order):
 
 
 def shutdown_without_quorum(lab, rng, order):
-    shut_down_without_quorum(lab)
+    shut_down_without_quorum(lab, lab.stop_cleanly)
+
+
+def overlapping_shutdowns(lab, rng, order):
+    delays = dict(zip(order, sorted(rng.uniform(0, 8) for _ in order), strict=True))
+    at_once(lambda host: time.sleep(delays[host]) or lab.stop_cleanly(host), order)
+    lab.power_off(*lab.hosts)
+
+
+def power_cut_during_partition(lab, rng, order):
+    lab.isolate(rng.choice(order))
+    time.sleep(rng.uniform(0, 8))
+    lab.power_off(*lab.hosts)
+    lab.heal()
+
+
+def power_cut_with_killed_agents(lab, rng, order):
+    at_once(lambda host: lab.on(host, "systemctl", "kill", "--signal=KILL", "apelora-agent"), order[:-1])
+    time.sleep(rng.uniform(0, 3))
+    lab.power_off(*lab.hosts)
 
 
 def power_cut_during_shutdown(lab, rng, order):
@@ -292,21 +362,21 @@ def overlapping_restarts(lab, rng, order):
 
 # The outage of each round in turn, and how many hosts do not return from it. The seed chooses everything else.
 ROUNDS = [
-    (overlapping_restarts, 0),
     (power_cut, 1),
-    (shutdown_without_quorum, 0),
     (clean_shutdown, 1),
+    (overlapping_shutdowns, 1),
+    (power_cut_during_partition, 1),
+    (power_cut_with_killed_agents, 1),
+    (overlapping_restarts, 0),
     (power_cut, 0),
     (staggered_power_cut, 1),
-    (power_cut_during_shutdown, 0),
-    (power_cut, 2),
-    (overlapping_restarts, 0),
-    (shutdown_without_quorum, 1),
     (clean_shutdown, 0),
-    (power_cut, 1),
-    (staggered_power_cut, 0),
     (power_cut_during_shutdown, 1),
+    (shutdown_without_quorum, 1),
+    (power_cut, 2),
+    (staggered_power_cut, 0),
     (shutdown_without_quorum, 0),
+    (power_cut_during_shutdown, 0),
 ]
 DISTURBANCES = ["none", "killed agents", "partition", "reboot", "return"]
 
@@ -350,19 +420,21 @@ def seeded_round(lab, seed):
     (outage, count), kind = ROUNDS[(seed - 1) % len(ROUNDS)], rng.choice(DISTURBANCES)
     since = len(lab.notifications)
     order = rng.sample(lab.hosts, len(lab.hosts))
-    outage(lab, rng, order)
+    with lab.writer.pausing(0):
+        outage(lab, rng, order)
     # The hosts that failed last are the hardest to do without.
-    missing = order[len(order) - count :]
+    missing = order[len(order) - count :] if rng.random() < 0.7 else rng.sample(order, count)
     for host in rng.sample(sorted(lab.without_power), len(lab.without_power)):
         if host not in missing:
             lab.power_on(host)
             time.sleep(rng.uniform(0, 3))
     began = time.monotonic()
+    advice = "Power the others on" if 2 * count >= len(lab.hosts) else FORCE
 
     def result():
         if lab.works(lab.running()):
             return "works"
-        commands = (re.search(FORCE, text) for _, text in lab.notifications[since:])
+        commands = (re.search(advice, text) for _, text in lab.notifications[since:])
         return next((command[0] for command in commands if command and lab.without_power), None) or time.sleep(1)
 
     with disturbed(lab, rng, kind):
@@ -371,16 +443,20 @@ def seeded_round(lab, seed):
         except AssertionError as error:
             raise AssertionError(f"{error}\n{lab.describe_all()}") from None
     took = time.monotonic() - began
+    assert ending == "works" or count > 1 or kind != "none", f"an operator is needed: {ending}"
     if ending != "works" and lab.without_power and rng.random() < 0.7:
         # A disturbance may have changed which hosts are missing, or have let the database recover.
         lost = [word for host in sorted(lab.without_power) for word in ("--lost", lab.address(host))]
-        printed = lab.on(rng.choice(lab.running()), "apelora-galera", "recover", "--force", *lost, code=None, limit=300)
+        command = ["apelora-galera", "recover", "--force", "--yes", *lost]
+        printed = lab.on(rng.choice(lab.running()), *command, code=None, limit=300)
         assert "works" in printed, printed
         wait_until_works(lab, lab.running())
         ending = "notified and forced"
     elif ending != "works":
         ending = "notified"
-    saved = finish(lab, missing)
+    # A disturbance can make the agents recover without any host.
+    saved = finish(lab, missing if kind == "none" or "forced" in ending else lab.hosts, "forced" in ending)
     print(
-        f"# round {seed}: {outage.__name__}, missing {missing}: {ending} after {took:.0f} s; {saved} writes in a backup"
+        f"# round {seed}: {outage.__name__}, missing {missing}: {ending} after {took:.0f} s; "
+        f"{len(lab.writer.acknowledged)} acknowledged writes so far, {saved} only in a backup"
     )

@@ -22,7 +22,7 @@ def cases(name):
 @pytest.fixture(scope="module")
 def lab(request, root):
     size, is_seeded, _ = request.param.partition(":")
-    lab = OutageLab(f"outages-{request.param.replace(':', '-')}", int(size) if is_seeded else 3)
+    lab = OutageLab(f"outages-{request.param.replace(':', '-')}", int(size) if is_seeded else 3, bool(is_seeded))
     lab.failed_step = None
     try:
         lab.start()

@@ -59,7 +59,9 @@ def list_changes(lab):
 
     before, own = state(), lab.address(1)
     eight = [lab.address(host) for host in range(1, 9)]
-    for wrong in ([], eight, eight[1:3], [own, own], [own, "h2"], [own, "10.0.0.256"], [own, "10.0.0.01"], [own, ""]):
+    for wrong in ([], eight, [own, "h2"], [own, "10.0.0.256"], [own, "10.0.0.01"], [own, ""]):
+        lab.on(1, "apelora-galera", "set-hosts", *wrong, code=2)
+    for wrong in (eight[1:3], [own, own], [own, "0.0.0.0"]):
         lab.on(1, "apelora-galera", "set-hosts", *wrong, code=1)
     equal(state(), before)
     set_hosts(lab, 1, 1, 2, 3, 4)
@@ -86,9 +88,10 @@ def list_of_one(lab):
     """While h2 still runs, h1 must find it. Once h1 is alone, it starts after any failure."""
     set_hosts(lab, 1, 1)
     lab.on(1, "systemctl", "stop", "mariadb")
-    lab.sql(2, "INSERT INTO kept VALUES (3)")
+    poll(lambda: lab.on(2, "apelora-galera", "status", code=1).startswith("no majority"), 30, "h2 has no quorum")
     lab.on(1, "systemctl", "start", "mariadb")
-    poll(lambda: "2 of 1 hosts" in lab.on(1, "apelora-galera", "status", code=None), 60, "h1 has found h2")
+    poll(lambda: "works: 2 of 1 hosts" in lab.on(1, "apelora-galera", "status", code=None), 60, "h1 has found h2")
+    lab.sql(2, "INSERT INTO kept VALUES (3)")
     lab.on(2, "apelora-galera", "leave")
     wait_until_healthy(lab, 1)
     set_hosts(lab, 1, 1)
@@ -136,33 +139,21 @@ def waiting_host_leaves(lab):
     assert "other databases (apelora)" in lab.on(3, "apelora-galera", "join-cluster", code=1)
 
 
-def no_start_without_the_program(lab):
-    """h1 may start alone, but only if the program says so."""
+def last_host_starts_alone(lab):
+    """A stop that bypasses the unit hands its vote to h1."""
     lab.run("on", 1, 2)
-    lab.on(1, "apelora-galera", "recover", "--force", "--lost", lab.address(3), limit=300)
-    poll(lambda: "2 of 3 hosts" in lab.on(2, "apelora-galera", "status", code=None), 120, "h2 has joined")
-    lab.on(2, "systemctl", "stop", "mariadb")
-    lab.on(1, "systemctl", "stop", "mariadb")
-    permission = lab.files(1) / "run/apelora-galera.env"
-    broken = "mount --bind /bin/false /run/bin/apelora && apelora-galera before-start"
-    assert "gives no answer" in lab.on(1, "unshare", "--mount", "sh", "-c", broken, code=1)
-    assert not permission.exists()
-    lab.on(1, "systemctl", "start", "mariadb")
-    assert permission.exists()
+    lab.on(1, "apelora-galera", "recover", "--force", "--yes", "--lost", lab.address(3), limit=300)
+    poll(lambda: "works: 2 of 3 hosts" in lab.on(2, "apelora-galera", "status", code=None), 120, "h2 has joined")
+    lab.on(2, "systemctl", "kill", "--signal=TERM", "mariadb")
+    poll(lambda: lab.on(2, "systemctl", "show", "ActiveState", "mariadb") == "inactive\n", 60, "h2 has left")
+    lab.on(1, "systemctl", "restart", "mariadb")
+    assert (lab.files(1) / "run/apelora-galera.env").exists()
     lab.on(2, "systemctl", "start", "mariadb")
-
-
-def stops_take_turns(lab):
-    """Whenever each host is told to stop, no two leave within the same second."""
-    for now, wanted in ("3000.000000", [0, 1, 2]), ("3001,250000", [1.75, 2.75, 0.75]):
-        clock = f'unset EPOCHREALTIME; EPOCHREALTIME={now}; sleep() {{ echo "$1"; }}'
-        script = f"{clock}; MAINPID=1; . apelora-galera before-stop"
-        assert [float(lab.on(host, "bash", "-c", script)) for host in (1, 2, 3)] == wanted
 
 
 def maintainer_script(lab, host, name, action):
     """The hosts share most of /var/lib with this machine, so the script gets one with only the host's own folders."""
-    text = (ROOT / "packaging/debian" / name).read_text().replace("/usr/sbin/apelora-galera", "/run/bin/apelora-galera")
+    text = (ROOT / "packaging/debian" / name).read_text().replace("/usr/bin/apelora ", "/run/bin/apelora ")
     (lab.files(host) / "tmp/script").write_text(text)
     own = "mkdir -p /tmp/lib/$f; mount --bind /var/lib/$f /tmp/lib/$f"
     script = f"for f in mysql apelora apelora-galera; do {own}; done; mount --rbind /tmp/lib /var/lib"
@@ -194,6 +185,6 @@ CASES = [
     ("the only host in its list starts no second cluster, and starts after a power failure", list_of_one),
     ("hosts that have left join again", hosts_join_again),
     ("a host leaves while it waits for the others", waiting_host_leaves),
-    ("no host starts alone without the program that decides", no_start_without_the_program),
+    ("the last host starts alone after a stop that has bypassed the unit", last_host_starts_alone),
     ("after a purge, the database is a plain MariaDB", purge),
 ]

@@ -165,22 +165,6 @@ fn recoveries_in_a_restored_backup_are_not_part_of_the_lineage() {
 }
 
 #[test]
-fn peer_counts_as_gated_until_a_serving_host_sees_it_without_an_agent() {
-    for (answer, is_serving, wanted) in
-        [(Answer::Silent, true, true), (Answer::NoAgent, true, false), (Answer::NoAgent, false, true)]
-    {
-        let mut site = Site::after_power_cut(&[7, 7, 7]);
-        if is_serving {
-            serve(&mut site, "x", 7);
-        }
-        site.answer(3, answer.clone());
-        let mut gated = hosts(&[3, 9]);
-        site.survey(1).update_gated_peers(&mut gated);
-        assert_eq!(gated, hosts(if wanted { &[2, 3] } else { &[2] }), "{answer:?}");
-    }
-}
-
-#[test]
 fn last_node_starts_alone_after_a_start_that_met_no_cluster() {
     let mut site = Site::after_power_cut(&[7, 7, 7]);
     let (data, view) = (site.data[&host(3)].clone(), site.report(3).view.clone());

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::site::{at, fork, host};
-use crate::{History, Hold, Node, Position, Record, View};
+use crate::{Fork, History, Hold, Node, Position, Record, View};
 
 const CLUSTER: &str = "0f6b2f3e-5a1c-11ef-9d3b-6e0c1a2b3c4d";
 /// In the format of `gcomm::ViewState::write_stream`.
@@ -66,7 +66,7 @@ fn node_serves_only_with_the_data_of_a_primary_component() {
             "wsrep_last_committed\t{committed}\nwsrep_local_state_comment\t{state}\n\
              wsrep_cluster_state_uuid\t{CLUSTER}\nwsrep_cluster_status\t{status}\nwsrep_cluster_address\t{address}\n"
         );
-        assert_eq!(Node::of_status(&rows), wanted, "{status}, {state}");
+        assert_eq!(Node::of_status(&super::status(&rows)), wanted, "{status}, {state}");
     }
 }
 
@@ -98,11 +98,43 @@ fn cluster_contains_its_ancestors_up_to_each_fork() {
 }
 
 #[test]
+fn only_an_automatic_recovery_makes_a_backup_harmless() {
+    let mut history = History::default();
+    history.add(Fork { is_automatic: true, ..fork("x", 5, "y") });
+    history.add(fork("y", 3, "z"));
+    history.add(Fork { is_automatic: true, ..fork("v", 1, "w") });
+    for (older, wanted) in [(at("x", 6), false), (at("y", 3), false), (at("y", 4), true), (at("v", 2), true)]
+    {
+        assert_eq!(history.may_have_lost(&at("z", 2), &older), wanted, "{older}");
+    }
+}
+
+#[test]
+fn health_begins_with_the_documented_words() {
+    for (component, state, size, id, wanted) in [
+        ("Primary", "Synced", 3, "a", "healthy: all 3 hosts"),
+        ("Primary", "Synced", 2, "a", "works: 2 of 3 hosts"),
+        ("Primary", "Donor/Desynced", 3, "a", "works: 3 of 3 hosts"),
+        ("non-Primary", "Initialized", 1, "a", "no majority:"),
+        ("non-Primary", "Joining", 1, "a", "catching up:"),
+        ("Disconnected", "Initialized", 0, "", "disconnected:"),
+        ("Disconnected", "Inconsistent", 0, "", "inconsistent:"),
+        ("", "", 0, "", "not started"),
+    ] {
+        let rows = format!(
+            "wsrep_cluster_status\t{component}\nwsrep_local_state_comment\t{state}\nwsrep_cluster_size\t{size}\nwsrep_gcomm_uuid\t{id}"
+        );
+        let text = super::status(&rows).describe(3);
+        assert!(text.starts_with(wanted), "{text}");
+    }
+}
+
+#[test]
 fn history_is_bounded_and_survives_a_cycle() {
     let mut history = History::default();
     [fork("x", 1, "y"), fork("y", 1, "x")].into_iter().for_each(|it| history.add(it));
     assert!(!history.descends("x", "z"));
-    (0..100).for_each(|seqno| history.add(fork("v", seqno, "w")));
+    (0..100).for_each(|seqno| history.add(fork("v", seqno, &format!("w{seqno}"))));
     assert!(!history.is_recovered("y"));
 }
 
@@ -129,7 +161,7 @@ fn stored_record_keeps_its_format() {
         "starts": 3, "hold": { "measured": measured }, "consent": { "attempt": attempt, "is_bootstrapped": false },
         "ended": [1], "has_withdrawn": true, "is_leaving": true, "needs_precautions": true,
         "history": [{ "from": position, "to": "y" }], "is_settled": true, "unaudited": attempt,
-        "backups": [{ "position": position, "file": "a.sql.gz" }], "gated_peers": ["10.0.0.2"], "problem": "why",
+        "backups": [{ "position": position, "file": "a.sql.gz" }], "has_had_peer": true, "kept_view": "text", "problem": "why",
     });
     let record: Record = serde_json::from_value(stored.clone()).unwrap();
     assert_eq!(record.own_attempt(host(1)).unwrap().id, u64::MAX);

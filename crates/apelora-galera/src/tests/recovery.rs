@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::site::{Site, at, host, hosts};
+use super::site::{Site, at, host, hosts, view};
 use crate::{
     ALL_HOSTS_WAIT, Action, Answer, Blocker, MISSING_HOST_WAIT, Node, Order, Report, STATUS_COMMAND,
     Situation, View, diagnose,
@@ -88,9 +88,8 @@ fn second_database_is_detected() {
 fn command_works_on_a_host_without_data() {
     let lose_data = |site: &mut Site| {
         site.data.remove(&host(1));
-        site.report(2).allows_missing_host = false;
     };
-    check_blocked(lose_data, &[(|_| {}, Blocker::Disabled, FORCE)]);
+    check_blocked(lose_data, &[(|site| site.report(2).view = None, Blocker::MayBePrimary, FORCE)]);
 }
 
 #[test]
@@ -138,8 +137,8 @@ fn check_blocked(common: fn(&mut Site), cases: &[Case]) {
     }
 }
 
-fn save_view_with_half_missing(report: &mut Report) {
-    report.view = Some(View { id: "large".to_owned(), size: 2 * (report.hosts.len() - 1) });
+fn save_view_with_most_missing(report: &mut Report) {
+    report.view = Some(view(11, 2 * report.hosts.len() - 1));
 }
 
 fn change_all(site: &mut Site, change: fn(&mut Report)) {
@@ -160,26 +159,42 @@ fn missing_host_needs_an_operator_unless_the_views_exclude_it() {
             (|site| site.report(2).record.is_joining = true, Blocker::MayBePrimary, WITHOUT_3),
             (|site| site.report(2).record.is_leaving = true, Blocker::MayBePrimary, WITHOUT_3),
             (|site| site.report(2).record.has_withdrawn = true, Blocker::MayBePrimary, WITHOUT_3),
-            (
-                |site| site.report(2).view = Some(View { id: "later".to_owned(), size: 2 }),
-                Blocker::MayBePrimary,
-                WITHOUT_3,
-            ),
-            (|site| change_all(site, save_view_with_half_missing), Blocker::MayBePrimary, WITHOUT_3),
-            (|site| site.report(2).allows_missing_host = false, Blocker::Disabled, WITHOUT_3),
-            (
-                |site| change_all(site, |report| report.record.gated_peers.clear()),
-                Blocker::MissingHasNoGate,
-                WITHOUT_3,
-            ),
+            (|site| site.report(2).view = Some(view(11, 3)), Blocker::MayBePrimary, WITHOUT_3),
+            (|site| change_all(site, save_view_with_most_missing), Blocker::MayBePrimary, WITHOUT_3),
             (|site| site.order(1, &[]), Blocker::NotConfirmed(host(3)), WITHOUT_3),
-            (
-                |site| site.answer(2, Answer::Silent),
-                Blocker::SeveralMissing,
-                "apelora-galera recover --force --lost 10.0.0.2 --lost 10.0.0.3",
-            ),
         ],
     );
+}
+
+#[test]
+fn survivors_of_a_shutdown_recover_without_the_last_host() {
+    let mut site = Site::after_power_cut(&[7, 8, 9]);
+    // The numbers are not compared as texts.
+    (site.report(1).view, site.report(2).view) = (Some(view(9, 3)), Some(view(10, 2)));
+    site.answer(3, Answer::Silent);
+    assert_eq!(site.run(MISSING_HOST_WAIT).unwrap().host, host(2));
+}
+
+#[test]
+fn minority_is_only_told_to_power_the_others_on() {
+    for (seqnos, lost) in [(&[7, 7][..], &[2][..]), (&[7, 7, 7], &[2, 3]), (&[7; 5], &[3, 4, 5])] {
+        let mut site = Site::after_power_cut(seqnos);
+        lost.iter().for_each(|&number| site.answer(number, Answer::Silent));
+        assert_eq!(site.run(Duration::MAX), None);
+        let diagnosis = diagnose(&site.survey(1), &|host| host.to_string());
+        assert!(diagnosis.cause.contains("Power the others on"), "{diagnosis:?}");
+        assert_eq!(diagnosis.command.as_deref(), Some(STATUS_COMMAND));
+        site.order(1, lost);
+        assert!(site.run(Duration::ZERO).is_some_and(|attempt| attempt.is_forced));
+    }
+}
+
+#[test]
+fn three_of_five_hosts_need_an_operator() {
+    let mut site = Site::after_power_cut(&[7; 5]);
+    [2, 3].into_iter().for_each(|number| site.answer(number, Answer::Silent));
+    assert_eq!(site.run(Duration::MAX), None);
+    assert_eq!(command(&site).unwrap(), format!("{FORCE} --lost 10.0.0.2 --lost 10.0.0.3"));
 }
 
 #[test]

@@ -22,7 +22,11 @@ pub(super) fn at(cluster: &str, seqno: i64) -> Position {
 }
 
 pub(super) fn fork(from: &str, seqno: i64, to: &str) -> Fork {
-    Fork { from: at(from, seqno), to: to.to_owned() }
+    Fork { from: at(from, seqno), to: to.to_owned(), is_automatic: false }
+}
+
+pub(super) fn view(number: u64, size: usize) -> View {
+    View { id: format!("3 uuid {number}"), size }
 }
 
 #[derive(Clone)]
@@ -39,11 +43,11 @@ impl Site {
         let report = Report {
             hosts: all.clone(),
             node: Node::Down,
-            view: Some(View { id: "last".to_owned(), size: all.len() }),
+            view: Some(view(10, all.len())),
             series: Some((11, 8)),
             allows_missing_host: true,
             order: None,
-            record: Record { gated_peers: all.clone(), ..Record::default() },
+            record: Record { has_had_peer: true, ..Record::default() },
         };
         let data = seqnos.iter().map(|&seqno| Data { position: at("x", seqno), is_intact: true });
         Self {

@@ -2,18 +2,32 @@
 //!
 //! View changes and state transfers are atomic. A node has applied all commits before it saves a new view.
 
+use apelora_galera::{Answer, Survey, is_confirmed};
+
+use crate::agent::survey;
 use crate::gate::Gate;
 use crate::world::{Database, Host, Hosts, SavedView, Unit, World, members};
 
 impl World {
-    /// Acknowledges a commit that only these hosts have on disk.
+    /// Makes a commit that only these hosts have on disk. It is acknowledged if any of them can confirm it.
     pub fn commit(&mut self, hosts: Hosts) {
-        let commit = self.acknowledged + 1;
-        self.acknowledged |= commit;
+        let commit = self.committed + 1;
+        self.committed |= commit;
         for host in members(hosts) {
             let database = &mut self.hosts[host].database;
             database.commits |= commit;
             database.gtid.seqno += 1;
+        }
+        let can_confirm = |host: usize| {
+            let Survey { own, peers, .. } = survey(host, &self.replies(host));
+            is_confirmed(
+                &self.hosts[host].database.gtid.position(),
+                &own,
+                peers.values().filter_map(Answer::report),
+            )
+        };
+        if members(hosts & self.select(|host| host.has_agent)).any(can_confirm) {
+            self.acknowledged |= commit;
         }
     }
 
@@ -95,8 +109,8 @@ impl World {
 
     /// Drops the views of these hosts, and returns the first one that nothing refers to.
     fn new_view(&mut self, hosts: Hosts) -> SavedView {
-        members(hosts).for_each(|host| self.hosts[host].view = None);
-        let mut view = SavedView { members: hosts, generation: 0 };
+        let number = members(hosts).filter_map(|host| Some(self.hosts[host].view.take()?.number + 1)).max();
+        let mut view = SavedView { members: hosts, number: number.unwrap_or(0), generation: 0 };
         let refers_to = |host: &Host, view: SavedView| {
             host.view == Some(view)
                 || host.record.view_at_start.as_ref().is_some_and(|it| *it == view.view())

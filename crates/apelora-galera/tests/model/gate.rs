@@ -1,6 +1,6 @@
 //! The start gate and the watchdog, as in `galera/gate.rs`, `bootstrap.rs` and `joined.rs` of `apelora-host`.
 
-use apelora_galera::{Admission, Backup, Discard, Fork, Hold, PEER_WAIT, Record, admit, start};
+use apelora_galera::{Admission, Backup, Discard, Hold, PEER_WAIT, Record, admit, start};
 
 use crate::agent::peers;
 use crate::fingerprint::{Cache, Shared};
@@ -181,12 +181,14 @@ impl World {
             }
             Gate::Renamed => {
                 own.database.written_off |= left_behind & !own.database.commits;
+                own.database.given_up |= if attempt.is_forced { left_behind } else { 0 };
                 own.is_clean = true;
-                origins[usize::from(own.database.gtid.cluster)] = Some(attempt.position.clone());
+                origins[usize::from(own.database.gtid.cluster)] =
+                    Some(attempt.fork(own.database.gtid.position().cluster));
                 Gate::Secured
             }
             _ => {
-                let fork = Fork { from: attempt.position.clone(), to: own.database.gtid.position().cluster };
+                let fork = attempt.fork(own.database.gtid.position().cluster);
                 own.update(|record| record.fork(fork));
                 Gate::Prepared
             }
@@ -200,19 +202,24 @@ impl World {
         let own = &mut self.hosts[host];
         let position = own.database.gtid.position();
         let (mut forks, mut to) = (Vec::new(), position.cluster.clone());
-        while let Some(from) = to[1..].parse().ok().and_then(|id: usize| self.origins[id].clone()) {
-            forks.push(Fork { to: std::mem::replace(&mut to, from.cluster.clone()), from });
+        while let Some(fork) = to[1..].parse().ok().and_then(|id: usize| self.origins[id].clone()) {
+            to.clone_from(&fork.from.cluster);
+            forks.push(fork);
         }
-        let mut reported = own.reported;
+        let (mut reported, mut unreported) = (own.reported, own.unreported);
         own.update(|record| {
             record.join(address(host));
             forks.into_iter().rev().for_each(|fork| record.history.add(fork));
-            let extra =
-                record.backups.drain(..).filter(|it| !record.history.contains(&position, &it.position));
-            extra.for_each(|backup| reported |= content(&backup));
+            for backup in record.backups.drain(..) {
+                if record.history.may_have_lost(&position, &backup.position) {
+                    reported |= content(&backup);
+                } else if !record.history.contains(&position, &backup.position) {
+                    unreported |= content(&backup);
+                }
+            }
             // `view_at_start` has no effect any more, and would only multiply the states.
             (record.is_settled, record.view_at_start) = (true, None);
         });
-        own.reported = reported;
+        (own.reported, own.unreported) = (reported, unreported);
     }
 }

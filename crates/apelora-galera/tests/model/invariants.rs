@@ -18,14 +18,21 @@ pub fn check_safety(world: &World) -> Result<(), &'static str> {
             return Err("two primary components");
         }
         // Only the precautions write a commit off, and only if a missing host has it.
-        if world.acknowledged & !(host.database.commits | host.database.written_off) != 0 {
-            return Err("a node serves without an acknowledged commit, and without the precautions for it");
+        if world.committed & !(host.database.commits | host.database.written_off) != 0 {
+            return Err("a node serves without a commit, and without the precautions for it");
+        }
+        if world.acknowledged & !(host.database.commits | host.database.given_up) != 0 {
+            return Err("a node serves without an acknowledged commit, although no operator has forced that");
         }
     }
-    if stored == world.acknowledged {
+    if stored != world.committed {
+        return Err("a commit is in no database or backup");
+    }
+    let noticed = world.hosts.iter().fold(0, |all, host| all | host.noticed());
+    if world.acknowledged & !noticed == 0 {
         Ok(())
     } else {
-        Err("an acknowledged commit is in no database or backup")
+        Err("an acknowledged commit is only in an unreported backup")
     }
 }
 

@@ -20,13 +20,32 @@ mod steps;
 mod world;
 
 use steps::Event::{
-    self, Blackout, Cancel, Delay, KillAgent, Misread, Order, Partition, PowerCut, Stop, Write,
+    self, Blackout, Cancel, Delay, KillAgent, Leave, Misread, Order, Partition, PowerCut, Stop, StopTogether,
+    Write,
 };
 
 /// The events of each random walk. At most seven may commit, and the operator gives only one order.
-const WALK: [Event; 17] = [
-    Write, Write, Blackout, Blackout, PowerCut, PowerCut, Stop, Stop, Stop, Partition, Partition, KillAgent,
-    Delay, Delay, Misread, Order, Cancel,
+const WALK: [Event; 20] = [
+    Write,
+    Write,
+    Blackout,
+    Blackout,
+    PowerCut,
+    PowerCut,
+    Stop,
+    Stop,
+    StopTogether,
+    Leave,
+    Leave,
+    Leave,
+    Partition,
+    Partition,
+    KillAgent,
+    Delay,
+    Delay,
+    Misread,
+    Order,
+    Cancel,
 ];
 
 #[cfg(test)]
@@ -44,11 +63,31 @@ mod exhaustive {
 
     #[test]
     fn overlapping_restarts() {
-        check(&[Stop, Stop, Stop]);
+        check(&[Stop, Stop]);
     }
 
     #[test]
-    fn blackout_after_a_clean_stop() {
+    fn simultaneous_stops() {
+        check(&[StopTogether]);
+    }
+
+    #[test]
+    fn overlapping_clean_leaves() {
+        check(&[Leave, Leave, Leave]);
+    }
+
+    #[test]
+    fn shutdown_during_a_partition() {
+        check(&[Partition, Stop]);
+    }
+
+    #[test]
+    fn blackout_after_a_clean_leave() {
+        check(&[Leave, Blackout]);
+    }
+
+    #[test]
+    fn blackout_after_a_stop() {
         check(&[Stop, Blackout]);
     }
 

@@ -47,7 +47,7 @@ impl World {
     }
 
     /// Lets the hosts work, lowest first, until the state is the wanted one.
-    pub fn until(mut self, is_wanted: fn(&Self) -> bool) -> Self {
+    pub fn until(mut self, is_wanted: impl Fn(&Self) -> bool) -> Self {
         while !is_wanted(&self) {
             let mut next = self.automatic_steps().into_iter().map(|step| self.after(step));
             let changed = next.find(|next| fingerprint(next) != fingerprint(&self));

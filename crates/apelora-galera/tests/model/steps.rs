@@ -10,12 +10,16 @@ use crate::world::{Command, Hosts, Unit, World, address, members};
 pub enum Event {
     /// A commit on a primary component.
     Write,
-    /// A power cut on any set of hosts, with or without a commit that only its origin has on disk.
+    /// A power cut on any set of hosts, with or without a commit that only some of them have on disk.
     PowerCut,
     /// A power cut on all hosts, with such a commit on the last host.
     Blackout,
-    /// An operator stops MariaDB, alone or as part of a restart.
+    /// MariaDB's unit stops on one host, alone or as part of a restart.
     Stop,
+    /// It stops on any set of hosts at once.
+    StopTogether,
+    /// MariaDB leaves cleanly on one host, as under 0.4.0.
+    Leave,
     Partition,
     KillAgent,
     /// An agent reads some reports long before it acts, or gives up on a bootstrapped MariaDB.
@@ -48,10 +52,12 @@ pub enum Step {
     Write(Hosts),
     PowerCut {
         hosts: Hosts,
-        origin: Option<usize>,
+        /// Those of them that have flushed a last commit.
+        flushed: Option<Hosts>,
     },
-    Stop(usize),
-    /// The only serving node stops just as these waiting nodes connect.
+    Stop(Hosts),
+    Leave(usize),
+    /// The only serving node leaves just as these waiting nodes connect.
     Strand {
         host: usize,
         joiners: Hosts,
@@ -138,18 +144,25 @@ impl World {
             _ if self.is_lost_host_returning() || self.has_command_succeeded() => Vec::new(),
             Event::PowerCut => subsets(on)
                 .flat_map(|hosts| {
-                    let origins = members(primary).filter(move |_| hosts & primary != 0).map(Some);
-                    origins.chain([None]).map(move |origin| Step::PowerCut { hosts, origin })
+                    let by_others = (hosts & primary != 0 && primary & !hosts != 0).then_some(0);
+                    let flushed = subsets(hosts & primary).chain(by_others).map(Some);
+                    flushed.chain([None]).map(move |flushed| Step::PowerCut { hosts, flushed })
                 })
                 .collect(),
-            Event::Blackout if on != 0 => vec![Step::PowerCut { hosts: on, origin: members(primary).last() }],
+            Event::Blackout if on != 0 => {
+                vec![Step::PowerCut { hosts: on, flushed: members(primary).last().map(|host| 1 << host) }]
+            }
             Event::Stop => {
+                members(on & !self.in_state(Unit::Stopped)).map(|host| Step::Stop(1 << host)).collect()
+            }
+            Event::StopTogether => subsets(on & !self.in_state(Unit::Stopped)).map(Step::Stop).collect(),
+            Event::Leave => {
                 let last = members(primary).filter(|_| primary.count_ones() == 1);
                 let strandings = last.flat_map(|host| {
                     subsets(self.in_state(Unit::Waiting) & self.side(host))
                         .map(move |joiners| Step::Strand { host, joiners })
                 });
-                members(on & !self.in_state(Unit::Stopped)).map(Step::Stop).chain(strandings).collect()
+                members(on & !self.in_state(Unit::Stopped)).map(Step::Leave).chain(strandings).collect()
             }
             Event::Partition if self.split == 0 => subsets(self.all() >> 1).map(Step::Partition).collect(),
             Event::KillAgent => members(agents).map(Step::KillAgent).collect(),
@@ -207,10 +220,14 @@ impl World {
             }
             Step::Heal => self.split = 0,
             Step::Write(hosts) => self.commit(hosts),
-            Step::PowerCut { hosts, origin } => self.cut_power(hosts, origin),
-            Step::Stop(host) => self.stop(host),
+            Step::PowerCut { hosts, flushed } => self.cut_power(hosts, flushed),
+            Step::Stop(hosts) => {
+                members(hosts).for_each(|host| self.shut_down(host));
+                self.reconfigure(0);
+            }
+            Step::Leave(host) => self.leave(host),
             Step::Strand { host, joiners } => {
-                self.stop(host);
+                self.leave(host);
                 self.strand(joiners);
             }
             Step::Partition(hosts) => {
@@ -228,10 +245,10 @@ impl World {
         }
     }
 
-    /// Every node receives a commit before it is acknowledged, but only those that keep their power apply it.
-    fn cut_power(&mut self, hosts: Hosts, origin: Option<usize>) {
-        if let Some(origin) = origin {
-            self.commit(self.in_state(Unit::Primary) & !hosts | 1 << origin);
+    /// Every node receives a commit before Galera answers, but only those that keep their power are sure to flush it.
+    fn cut_power(&mut self, hosts: Hosts, flushed: Option<Hosts>) {
+        if let Some(flushed) = flushed {
+            self.commit(self.in_state(Unit::Primary) & !hosts | flushed);
         }
         for index in members(hosts) {
             let host = &mut self.hosts[index];
@@ -242,19 +259,23 @@ impl World {
     }
 
     /// The saved view stays, as it can after a power cut: Galera's deletion of the file is not durable.
-    fn stop(&mut self, index: usize) {
+    fn leave(&mut self, index: usize) {
         let host = &mut self.hosts[index];
         let was_primary = host.unit == Unit::Primary;
         if was_primary || host.unit == Unit::NonPrimary {
-            host.is_clean = true;
-            host.update(|record| {
-                record.is_leaving = true;
-                if was_primary && !record.is_settled && record.hold.is_none() {
-                    record.join(address(index));
-                }
-            });
+            host.update(|record| record.is_leaving = true);
+        }
+        self.shut_down(index);
+        self.reconfigure(Hosts::from(was_primary) << index);
+    }
+
+    /// Stops MariaDB, which keeps its saved view. A node that is still starting is killed.
+    fn shut_down(&mut self, index: usize) {
+        let host = &mut self.hosts[index];
+        host.is_clean |= matches!(host.unit, Unit::Primary | Unit::NonPrimary);
+        if host.unit == Unit::Primary && !host.record.is_settled && host.record.hold.is_none() {
+            host.update(|record| record.join(address(index)));
         }
         host.unit = Unit::Stopped;
-        self.reconfigure(Hosts::from(was_primary) << index);
     }
 }

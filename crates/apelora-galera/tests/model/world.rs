@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use apelora_galera::{AttemptId, Backup, Data, Position, Record, View};
+use apelora_galera::{AttemptId, Backup, Data, Fork, Position, Record, View};
 
 use crate::agent::Poll;
 use crate::fingerprint::Shared;
@@ -10,7 +10,7 @@ use crate::gate::Gate;
 
 /// A set of hosts, one bit each.
 pub type Hosts = u8;
-/// A set of acknowledged commits, one bit each.
+/// A set of commits, one bit each.
 pub type Commits = u8;
 
 pub fn members(hosts: Hosts) -> impl Iterator<Item = usize> {
@@ -43,20 +43,24 @@ pub struct Database {
     pub commits: Commits,
     /// The commits that were on a missing host when the precautions were committed.
     pub written_off: Commits,
+    /// Those of them that an operator has given up by a forced recovery.
+    pub given_up: Commits,
 }
 
 /// A primary component, as saved in `gvwstate.dat`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SavedView {
     pub members: Hosts,
-    /// Distinguishes views with the same members.
+    /// Exceeds that of each member's previous view.
+    pub number: u8,
+    /// Distinguishes views with the same members and number.
     pub generation: u8,
 }
 
 impl SavedView {
     pub fn view(self) -> View {
         View {
-            id: format!("{:b}.{}", self.members, self.generation),
+            id: format!("{:b}.{} {}", self.members, self.generation, self.number),
             size: self.members.count_ones() as usize,
         }
     }
@@ -94,6 +98,8 @@ pub struct Host {
     pub started_alone: Option<Gtid>,
     /// The commits in the backups that a finding names.
     pub reported: Commits,
+    /// The commits in the backups that are kept without a finding.
+    pub unreported: Commits,
     pub has_agent: bool,
     /// A survey that the agent has begun.
     pub poll: Option<Shared<Poll>>,
@@ -121,9 +127,14 @@ impl Host {
         Backup { position: self.database.gtid.position(), file: self.database.commits.to_string().into() }
     }
 
+    /// The commits in the database, and in the backups that a finding names or may yet name.
+    pub fn noticed(&self) -> Commits {
+        self.record.backups.iter().fold(self.database.commits | self.reported, |all, it| all | content(it))
+    }
+
     /// The commits in the database and in all backups.
     pub fn stored(&self) -> Commits {
-        self.record.backups.iter().fold(self.database.commits | self.reported, |all, it| all | content(it))
+        self.noticed() | self.unreported
     }
 }
 
@@ -144,9 +155,11 @@ pub struct World {
     /// The hosts on one side of a partition.
     pub split: Hosts,
     pub command: Option<Command>,
+    pub committed: Commits,
+    /// The commits that were confirmed, and so acknowledged to a user.
     pub acknowledged: Commits,
-    /// For each cluster id, the position in the audit row of the recovery that created it.
-    pub origins: Shared<Vec<Option<Position>>>,
+    /// For each cluster id, the fork in the audit row of the recovery that created it.
+    pub origins: Shared<Vec<Option<Fork>>>,
     /// The number of events so far.
     pub events: usize,
     /// An invariant that the last step has broken.
@@ -156,8 +169,7 @@ pub struct World {
 impl World {
     /// A healthy cluster.
     pub fn new(size: usize) -> Self {
-        let record =
-            Record { is_settled: true, gated_peers: (0..size).map(address).collect(), ..Record::default() };
+        let record = Record { is_settled: true, has_had_peer: true, ..Record::default() };
         let host = Host {
             unit: Unit::Primary,
             record: Shared::new(record),
@@ -165,9 +177,10 @@ impl World {
             is_intact: true,
             is_clean: false,
             safe_to_bootstrap: false,
-            view: Some(SavedView { members: (1 << size) - 1, generation: 0 }),
+            view: Some(SavedView { members: (1 << size) - 1, number: 0, generation: 0 }),
             started_alone: None,
             reported: 0,
+            unreported: 0,
             has_agent: true,
             poll: None,
             lost_on: None,
@@ -176,6 +189,7 @@ impl World {
             hosts: vec![host; size],
             split: 0,
             command: None,
+            committed: 0,
             acknowledged: 0,
             origins: Shared::new(vec![None]),
             events: 0,

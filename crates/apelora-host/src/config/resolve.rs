@@ -15,7 +15,7 @@ pub use spelling::{parse_duration, usual as usual_spelling};
 
 use super::error::UsageError;
 use super::setting::{BMC_SECRET_PREFIX, CONFIG_FILE_ENV, ENV_PREFIX, Exposure, SettingSpec};
-use crate::upgrade::dry_run;
+use crate::upgrade::{REMOVED_SETTINGS, dry_run};
 
 /// Maximum size of the configuration file in bytes.
 const FILE_MAX: u64 = 1 << 20;
@@ -105,6 +105,8 @@ impl RawValues {
             }
             if name == dry_run::VARIABLE {
                 this.dry_run = Some(format!("{name} (environment)"));
+            }
+            if REMOVED_SETTINGS.iter().any(|removed| env_name(removed) == name) {
                 continue;
             }
             let setting = specs.iter().copied().find(|s| s.env() == name);
@@ -159,6 +161,8 @@ impl RawValues {
             }
             if key == dry_run::NAME {
                 self.dry_run = Some(format!("{key} ({path_name})"));
+            }
+            if REMOVED_SETTINGS.contains(&key.as_str()) {
                 continue;
             }
             if value.is_table() {

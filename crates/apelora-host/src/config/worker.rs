@@ -30,9 +30,6 @@ settings! {
         /// If 1, a member is powered off only if it has reported a hardware UUID that matches the BMC map. With
         /// 0, swapped entries of members without a UUID of their own get the wrong server powered off
         bmc_require_verified: bool = Default("1"), "0|1", RawValues::flag;
-        /// If 1, the agents recover the replicated database without a host that does not return after a power failure,
-        /// whenever that is safe. That host's last commits may then exist only in a backup. If 0, an operator decides
-        database_recover_without_host: bool = Default("1"), "0|1", RawValues::flag;
         /// The member, or the instance as PROJECT/NAME, whose failure ends the database. `none` if it is outside
         /// the cluster or fails over by itself. By default, the database server is asked where it runs
         database_runs_on: Option<String> = Example("none"), "NAME", RawValues::optional;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use apelora_galera::{Attempt, Data, Fork, Node};
+use apelora_galera::{Attempt, Data, Node};
 use apelora_store::{DatabaseRecovery, DatabaseUrl, Store, StoreConfig};
 
 use super::data_directory::DataDirectory;
@@ -25,12 +25,12 @@ pub(super) fn prepare(
     if !is_complete || galera.record()?.needs_precautions {
         galera.update(|record| record.needs_precautions = true)?;
         let server = PrivateServer::as_new_cluster(directory)?;
-        let Node::Serving(new) = Node::of_status(&node::query_status(&server.socket)?) else {
+        let Node::Serving(new) = Node::of_status(&node::status_after(&server.socket, "")?) else {
             return Err(CommandError::escaped("MariaDB did not form a cluster with a new id"));
         };
         take_precautions(&server.socket, attempt, &new.cluster)?;
         server.stop()?;
-        galera.update(|record| record.fork(Fork { from: attempt.position.clone(), to: new.cluster }))?;
+        galera.update(|record| record.fork(attempt.fork(new.cluster)))?;
     } else {
         galera.update(|record| record.unaudited = Some(attempt.clone()))?;
     }

@@ -8,7 +8,7 @@ use apelora_galera::{Data, Discard, Position, View};
 
 use super::{private_server, read_or_empty};
 use crate::command_error::CommandError;
-use crate::file_update::update_file;
+use crate::file_update::{update_file, write_as};
 use crate::local::files::{at, optional};
 use crate::local::programs::{self, answer, command};
 
@@ -21,9 +21,9 @@ const LEFT: &str = "apelora-left";
 /// MariaDB's directories. They differ between distributions.
 #[derive(Clone)]
 pub(super) struct DataDirectory {
-    path: PathBuf,
-    /// The directory of MariaDB's socket, to which its user may write.
-    pub(super) runtime: PathBuf,
+    pub(super) path: PathBuf,
+    /// MariaDB's own socket. Its user may write to that directory.
+    pub(super) socket: PathBuf,
 }
 
 impl DataDirectory {
@@ -42,8 +42,7 @@ impl DataDirectory {
                     ))
                 })
         };
-        let socket = setting("socket")?;
-        Ok(Self { path: setting("datadir")?, runtime: socket.parent().unwrap_or(&socket).to_owned() })
+        Ok(Self { path: setting("datadir")?.components().collect(), socket: setting("socket")? })
     }
 
     pub(super) fn grastate(&self) -> Result<String, CommandError> {
@@ -79,9 +78,39 @@ impl DataDirectory {
     }
 
     /// Whether the database is the one that `leave` has left. The marker has the time at which that was created.
-    fn was_left(&self) -> Result<bool, CommandError> {
-        let (stamp, options) = (read_or_empty(&self.path.join(LEFT))?, self.path.join("apelora/db.opt"));
-        Ok(options.metadata().is_ok_and(|file| stamp.trim() == file.mtime().to_string()))
+    pub(super) fn was_left(&self) -> Result<bool, CommandError> {
+        Ok(self.created_at().as_deref() == Some(read_or_empty(&self.path.join(LEFT))?.trim()))
+    }
+
+    /// Marks the database as the one that `leave` has left, if there is one.
+    pub(super) fn mark_left(&self) -> Result<(), CommandError> {
+        self.created_at().map_or(Ok(()), |stamp| self.write(LEFT, &format!("{stamp}\n")))
+    }
+
+    pub(super) fn unmark_left(&self) -> Result<(), CommandError> {
+        self.remove(LEFT)
+    }
+
+    fn created_at(&self) -> Option<String> {
+        Some(self.path.join("apelora/db.opt").metadata().ok()?.mtime().to_string())
+    }
+
+    /// Flushes the file system. A full state transfer does not, so a power cut could leave its files empty.
+    pub(super) fn flush(&self) -> Result<(), CommandError> {
+        File::open(&self.path)
+            .and_then(|directory| Ok(rustix::fs::syncfs(directory)?))
+            .map_err(at(&self.path))
+    }
+
+    /// Durably puts back a saved view.
+    pub(super) fn restore_view(&self, gvwstate: &str) -> Result<(), CommandError> {
+        self.write(GVWSTATE, gvwstate)
+    }
+
+    /// Writes a file that MariaDB's user can read and delete, as its state transfers need to.
+    fn write(&self, name: &str, content: &str) -> Result<(), CommandError> {
+        let path = self.path.join(name);
+        self.path.metadata().and_then(|owner| write_as(&path, content.as_bytes(), &owner)).map_err(at(&path))
     }
 
     /// Durably deletes what would let the node form a primary component by itself.
@@ -106,6 +135,11 @@ impl DataDirectory {
         [GVWSTATE, GRASTATE].into_iter().try_for_each(|name| self.remove(name))
     }
 
+    /// Makes the node get a full copy at its next start in a cluster. It cannot start alone.
+    pub(super) fn forget_cluster(&self) -> Result<(), CommandError> {
+        self.forget_cluster_id().and_then(|()| self.remove("galera.cache"))
+    }
+
     fn set_bootstrap_flag(&self, value: bool) -> Result<(), CommandError> {
         let (wanted, grastate) = (format!("{FLAG} {}", u8::from(value)), self.grastate()?);
         if !grastate.lines().any(|line| line.starts_with(FLAG) && line.trim_end() != wanted) {
@@ -117,7 +151,7 @@ impl DataDirectory {
 
     fn remove(&self, name: &str) -> Result<(), CommandError> {
         let path = self.path.join(name);
-        optional(fs::remove_file(&path)).and_then(|_| sync(&self.path)).map_err(at(&path))
+        optional(fs::remove_file(&path)).and_then(|_| optional(sync(&self.path))).map(drop).map_err(at(&path))
     }
 }
 

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant, SystemTime};
 use apelora_galera::{Admission, Answer, Backup, Discard, Hold, Position, Record, admit, start};
 
 use super::data_directory::DataDirectory;
-use super::peers::{Peers, is_any_node_running};
+use super::peers::{Peers, running_nodes};
 use super::private_server::PrivateServer;
-use super::{Galera, bootstrap, outage_path, read_or_empty};
+use super::{Galera, backup, bootstrap, membership, outage_path, read_or_empty, remove, stop};
 use crate::command_error::CommandError;
+use crate::config::Installation;
 use crate::file_update::write_file;
 use crate::local::files::{at, dated};
-use crate::local::programs::{self, galera_command};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause between two polls while no peer is reachable.
@@ -23,11 +23,15 @@ const AGENT_TIMEOUT: Duration = Duration::from_secs(300);
 /// The pause after a failure. systemd retries at once, and each attempt may start a MariaDB.
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
 /// The file with the position from which this host last started alone.
-const STARTED_ALONE: &str = "started-alone";
+pub(super) const STARTED_ALONE: &str = "started-alone";
+/// Makes the next start a bootstrap, if it follows within a minute. It is below `/`.
+pub(super) const NEW_CLUSTER: &str = "run/apelora-galera.bootstrap";
+/// The file through which MariaDB's unit gets the option for a bootstrap, below `/`.
+pub(super) const ENVIRONMENT: &str = "run/apelora-galera.env";
 
 /// How MariaDB starts.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Start {
+enum Start {
     /// As a new primary component.
     Bootstrap,
     /// As a node that waits for others.
@@ -41,20 +45,33 @@ struct Gate<'a> {
     log: &'a dyn Fn(&str),
 }
 
-/// Waits until MariaDB may start. `is_new_cluster` says that `apelora setup` is creating the database.
-pub fn run(galera: &Galera, is_new_cluster: bool, log: &dyn Fn(&str)) -> Result<Start, CommandError> {
-    if is_new_cluster {
-        galera.update(Record::bootstrap)?;
-        return Ok(Start::Bootstrap);
-    }
-    let result = DataDirectory::find().and_then(|data| Gate { galera, data, log }.pass());
+/// Waits until MariaDB may start, and tells its unit how.
+pub fn run(installation: &Installation, log: &dyn Fn(&str)) -> Result<(), CommandError> {
+    let [environment, marker] = [ENVIRONMENT, NEW_CLUSTER].map(|path| installation.root().join(path));
+    remove(&environment)?;
+    let Some(galera) = Galera::find(installation)? else { return Ok(()) };
+    let age = marker.metadata().and_then(|file| file.modified()).ok().and_then(|at| at.elapsed().ok());
+    remove(&marker)?;
+    let result = DataDirectory::find().and_then(|data| {
+        membership::link_socket(installation, &data)?;
+        if age.is_some_and(|age| age < Duration::from_secs(60)) {
+            return galera.update(Record::bootstrap).map(|()| Start::Bootstrap);
+        }
+        stop::restore_view(&galera, &data)?;
+        Gate { galera: &galera, data, log }.pass()
+    });
     if let Err(error) = &result {
         let problem = error.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
         // The record itself may be the problem.
         drop(galera.update(|record| record.problem = Some(problem)));
         sleep(FAILURE_PAUSE);
     }
-    result
+    match result? {
+        Start::Bootstrap => {
+            fs::write(&environment, "_WSREP_NEW_CLUSTER=--wsrep-new-cluster\n").map_err(at(&environment))
+        }
+        Start::Join => Ok(()),
+    }
 }
 
 impl Gate<'_> {
@@ -128,7 +145,7 @@ impl Gate<'_> {
             }
             let mut unreported = self.galera.other_hosts();
             unreported.retain(|host| answers.get(host).and_then(Answer::report).is_none());
-            let must_look = alone_from.is_some() && !has_looked && is_any_node_running(unreported)?;
+            let must_look = alone_from.is_some() && !has_looked && !running_nodes(unreported)?.is_empty();
             let (own, is_last) = (self.galera.address, alone_from.is_some() && !must_look);
             match admit(own, &record, position, view.as_ref(), is_last, &answers, began.elapsed()) {
                 Admission::Start { discard, needs_backup } => break (discard, needs_backup, must_look),
@@ -182,8 +199,7 @@ impl Gate<'_> {
             file.display()
         ));
         let server = PrivateServer::without_replication(&self.data)?;
-        let dumped =
-            programs::run(galera_command(&["dump"]).arg(&file).arg("apelora").arg(&server.socket), "");
+        let dumped = backup::dump_from(&self.galera.installation, &server.socket, "apelora", &file);
         // The problem is reported to other hosts, so it must not change with each attempt's file name.
         server.stop().and(dumped).map_err(|error| {
             (self.log)(&error.to_string());

@@ -7,10 +7,12 @@ use std::net::IpAddr;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use apelora_galera::{Diagnosis, History, Node, Order, Situation, Survey, describe_rival, diagnose};
+use apelora_galera::{
+    Diagnosis, History, Node, Order, STATUS_COMMAND, Situation, Survey, describe_rival, diagnose,
+};
 
-use super::node::ORDER;
-use super::peers::{Peers, is_any_node_running};
+use super::node::{self, ORDER};
+use super::peers::{Peers, running_nodes};
 use super::{Galera, create_public_directory};
 use crate::command_error::CommandError;
 use crate::local::files::at;
@@ -21,26 +23,62 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Lets this host accept the data of a cluster that has been through a different recovery. The gate still backs it up.
-pub fn forget_history(galera: &Galera) -> Result<(), CommandError> {
+pub fn rejoin(galera: &Galera) -> Result<(), CommandError> {
+    if node::status().is_some_and(|status| status.is_primary()) {
+        return Err(CommandError::escaped(
+            "the database of this host works; to give up its data, first run `systemctl stop mariadb`",
+        ));
+    }
+    programs::systemctl(&["stop", MARIADB])?;
     galera.discard_damaged_record()?;
-    galera.update(|record| (record.history, record.has_withdrawn) = (History::default(), true))
+    galera.update(|record| (record.history, record.has_withdrawn) = (History::default(), true))?;
+    programs::systemctl(&["start", "--no-block", MARIADB])
 }
 
-/// Explains why this host has no database, or that there is a second one. Without an agent, only the start gate's problem is known.
-pub fn explain(galera: &Galera) -> Result<Option<Diagnosis>, CommandError> {
-    let survey = Peers::of(galera)?.map(|peers| Ok::<_, CommandError>((survey(galera, &peers)?, peers)));
-    if let Some((Some(survey), peers)) = survey.transpose()? {
-        if !matches!(survey.own.node, Node::Serving(_)) {
-            return Ok(Some(diagnose(&survey, &|host| peers.name(host))));
-        }
-        let cause = survey.rival().map(|host| format!("{}.", describe_rival(&peers.name(host))));
-        return Ok(cause.map(|cause| Diagnosis { missing: Vec::new(), cause, command: None }));
+/// The state of this host's database.
+pub struct Health {
+    /// Whether it is synced with all hosts.
+    pub is_healthy: bool,
+    /// The state, and then any cause and remedy. They contain text from other hosts.
+    pub lines: Vec<String>,
+}
+
+/// Finds out whether this host's database is healthy, and what to do if it is not.
+pub fn health(galera: &Galera) -> Result<Health, CommandError> {
+    let (status, hosts) = (node::status().unwrap_or_default(), galera.hosts.len());
+    let (is_healthy, mut lines) = (status.is_healthy(hosts), vec![status.describe(hosts)]);
+    match status.remedy() {
+        Some(remedy) => lines.push(remedy.to_owned()),
+        None if is_healthy => {}
+        None => lines.extend(explain(galera, status.is_primary())?),
     }
-    Ok(galera.record()?.problem.map(|problem| Diagnosis {
-        missing: Vec::new(),
-        cause: format!("MariaDB cannot start on this host: {problem}."),
-        command: None,
-    }))
+    Ok(Health { is_healthy, lines })
+}
+
+/// Names the missing hosts. Without quorum, that is the agents' diagnosis.
+fn explain(galera: &Galera, has_quorum: bool) -> Result<Vec<String>, CommandError> {
+    let peers = Peers::of(galera)?;
+    let survey = peers.as_ref().map(|peers| survey(galera, peers)).transpose()?.flatten();
+    let name = |host: IpAddr| peers.as_ref().map_or_else(|| host.to_string(), |peers| peers.name(host));
+    if let Some(survey) = survey.as_ref().filter(|survey| !matches!(survey.own.node, Node::Serving(_))) {
+        let Diagnosis { cause, command, .. } = diagnose(survey, &name);
+        let command = command.filter(|command| command != STATUS_COMMAND);
+        return Ok([cause].into_iter().chain(command.map(|command| format!("  {command}"))).collect());
+    }
+    let running = running_nodes(galera.other_hosts())?;
+    let absent: Vec<_> =
+        galera.other_hosts().into_iter().filter(|host| !running.contains(host)).map(name).collect();
+    let lines = [
+        (!absent.is_empty()).then(|| format!("Unreachable: {}", absent.join(", "))),
+        survey.and_then(|survey| survey.rival()).map(|host| format!("{}.", describe_rival(&name(host)))),
+        galera.record()?.problem.map(|problem| format!("MariaDB cannot start on this host: {problem}.")),
+        (!has_quorum).then(|| {
+            "It works again when most hosts are back. This host's agent does not answer, so there is no automatic \
+             recovery; see `systemctl status apelora-agent`."
+                .to_owned()
+        }),
+    ];
+    Ok(lines.into_iter().flatten().collect())
 }
 
 /// Polls all agents. Returns `None` if this host's own agent does not answer.
@@ -51,12 +89,14 @@ fn survey(galera: &Galera, peers: &Peers) -> Result<Option<Survey>, CommandError
 }
 
 /// Has the agents recover the database without the `lost` hosts. Returns the name of a host on which it works.
+///
+/// `confirm` receives the names of the lost hosts before anything is changed.
 pub fn order(
     galera: &Galera,
     lost: BTreeSet<IpAddr>,
+    confirm: &dyn Fn(&[String]) -> Result<(), CommandError>,
     progress: &dyn Fn(&str),
 ) -> Result<String, CommandError> {
-    check_lost(galera, &lost)?;
     let no_agent =
         || CommandError::escaped("this host's agent does not answer. Run: systemctl restart apelora-agent");
     let peers = Peers::of(galera)?.ok_or_else(|| {
@@ -64,14 +104,20 @@ pub fn order(
             "this host has no shared configuration, and therefore no agent. Finish `apelora setup`",
         )
     })?;
-    let first = survey(galera, &peers)?.ok_or_else(no_agent)?;
-    if let Some(host) = first.serving() {
-        return Err(CommandError::escaped(format_args!(
-            "the database works on {}; nothing is to be recovered",
-            peers.name(host)
-        )));
-    }
-    if first.own.node == Node::Stopped {
+    let check = || {
+        check_lost(galera, &lost)?;
+        let survey = survey(galera, &peers)?.ok_or_else(no_agent)?;
+        match survey.serving().map(|host| peers.name(host)) {
+            Some(host) => Err(CommandError::escaped(format_args!(
+                "the database works on {host}; nothing is to be recovered"
+            ))),
+            None => Ok(survey),
+        }
+    };
+    check()?;
+    confirm(&Vec::from_iter(lost.iter().map(|host| peers.name(*host))))?;
+    // A host may have returned while the operator was thinking.
+    if check()?.own.node == Node::Stopped {
         programs::systemctl(&["start", "--no-block", MARIADB])?;
     }
     let _order = publish(galera, &Order { lost }).map_err(at(&galera.path(ORDER)))?;
@@ -104,7 +150,7 @@ fn check_lost(galera: &Galera, lost: &BTreeSet<IpAddr>) -> Result<(), CommandErr
             "is this host"
         } else if !galera.hosts.contains(&host) {
             "is no host of this database; see `apelora-galera status`"
-        } else if is_any_node_running([host])? {
+        } else if !running_nodes([host])?.is_empty() {
             "is not lost, because its database is running. Power it off, or leave it out of --lost"
         } else {
             continue;

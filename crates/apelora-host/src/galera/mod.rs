@@ -1,16 +1,21 @@
 //! This host's node of the replicated database. The crate `apelora-galera` has the decisions, and describes the protocol.
 //!
 //! The agent only reads MariaDB's state, changes the record and kills MariaDB. Everything that touches the data
-//! runs in the [`gate`], inside MariaDB's unit. [`manual`] has an operator's commands.
+//! runs in the [`gate`], inside MariaDB's unit, as does the [`stop`]. [`manual`], [`membership`] and [`backup`] have the
+//! commands of an operator and of `apelora setup`.
 
+pub mod backup;
 mod bootstrap;
+pub mod confirmation;
 mod data_directory;
 pub mod gate;
-pub mod joined;
 pub mod manual;
+pub mod membership;
 pub(crate) mod node;
 pub(crate) mod peers;
 mod private_server;
+pub mod stop;
+pub mod watchdog;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
@@ -21,6 +26,7 @@ use std::path::{Path, PathBuf};
 
 use apelora_galera::Record;
 use apelora_status::upkeep::DatabaseOutage;
+use apelora_store::{DatabaseUrl, Engine};
 
 use crate::command_error::CommandError;
 use crate::config::Installation;
@@ -66,7 +72,14 @@ impl Galera {
 
     /// Like [`Self::find`], for a command that cannot do without.
     pub fn required(installation: &Installation) -> Result<Self, CommandError> {
-        Self::find(installation)?.ok_or_else(|| CommandError::escaped("this host has no replicated database"))
+        Self::find(installation)?.ok_or_else(|| {
+            CommandError::escaped("this host has no replicated database; `apelora setup` creates one")
+        })
+    }
+
+    /// Whether `url` leads to this host's Galera node.
+    pub fn is_at(installation: &Installation, url: &DatabaseUrl) -> bool {
+        is_local(url) && installation.root().join(GALERA_CONFIG).exists()
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -117,6 +130,11 @@ impl Galera {
     }
 }
 
+/// Whether `url` has the form that `apelora setup` gives it for the replicated database.
+pub fn is_local(url: &DatabaseUrl) -> bool {
+    url.engine() == Engine::MariaDb && url.to_string().ends_with("@localhost/apelora")
+}
+
 /// The IP addresses in one of MariaDB's settings, each of which may have a port.
 pub(crate) fn addresses<'a>(config: &'a str, name: &str) -> impl Iterator<Item = IpAddr> + use<'a> {
     let mut settings = config.lines().filter_map(|line| line.split_once('='));
@@ -131,6 +149,11 @@ pub(crate) fn outage_path(installation: &Installation) -> PathBuf {
     installation.root().join(DatabaseOutage::FILE)
 }
 
+/// Deletes a file, unless it is missing.
+fn remove(path: &Path) -> Result<(), CommandError> {
+    optional(fs::remove_file(path)).map(drop).map_err(at(path))
+}
+
 fn create_public_directory(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -140,7 +163,7 @@ fn create_public_directory(path: &Path) -> io::Result<()> {
 }
 
 /// Reads a text file. A missing one is empty.
-pub fn read_or_empty(path: &Path) -> Result<String, CommandError> {
+fn read_or_empty(path: &Path) -> Result<String, CommandError> {
     let bytes = optional(fs::read(path)).map_err(at(path))?;
     Ok(String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned())
 }

@@ -1,40 +1,65 @@
-//! Observes this host's MariaDB, for the report to the other hosts.
+//! Queries this host's MariaDB, and makes the report to the other hosts.
 
 use std::fs::{self, File};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use apelora_galera::{Node, Order, Report};
+use apelora_galera::{Node, Order, Report, Status};
+use apelora_store::administer;
 
 use super::data_directory::DataDirectory;
-use super::{Galera, SOCKET};
+use super::{Galera, SOCKET, remove};
 use crate::command_error::CommandError;
-use crate::config::truth;
-use crate::local::files::{at, optional};
+use crate::local::files::at;
 use crate::local::mariadb;
-use crate::local::programs::{self, MARIADB, command};
-use crate::local::settings::Settings;
+use crate::local::programs::{self, MARIADB};
 
 /// The file that `apelora-galera` locks while it changes this host's membership, below `/`.
-const CHANGE_LOCK: &str = "run/apelora-galera.lock";
+pub(super) const CHANGE_LOCK: &str = "run/apelora-galera.lock";
 /// The file with the order of `apelora-galera recover --force`. It counts only while that command locks it.
 pub(super) const ORDER: &str = "order.json";
-const STATUS_QUERY: &str =
-    "SHOW GLOBAL STATUS LIKE 'wsrep%'; SHOW GLOBAL VARIABLES LIKE 'wsrep_cluster_address'";
+const STATUS_QUERY: &str = "SHOW GLOBAL STATUS LIKE 'wsrep%'; SHOW GLOBAL STATUS LIKE 'Innodb_lsn_current'; \
+                            SHOW GLOBAL VARIABLES LIKE 'wsrep_cluster_address'";
+/// The time limit of a query for the status. It is shorter than that of a peer's request.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 /// The programs that must not lose their MariaDB, by the names that the kernel shows.
 const TRANSFER_PROGRAMS: [&str; 2] = ["mariadb-backup", "mariabackup"];
 const UPGRADE_PROGRAMS: [&str; 2] = ["mariadb-upgrade", "mysql_upgrade"];
 
-/// Returns Galera's status as rows of name and value. The time limit is shorter than that of a peer's request.
-pub(super) fn query_status(socket: &Path) -> Result<String, CommandError> {
-    let mut client = command(&["timeout", "4", "mariadb", "--no-defaults", "--batch", "--skip-column-names"]);
-    programs::output(client.arg("--socket").arg(socket).args(["--execute", STATUS_QUERY]), "")
+/// Runs statements as root, without a time limit. Returns the first column of their rows.
+pub(super) fn sql(statements: &str) -> Result<Vec<String>, CommandError> {
+    let rows = administer(Path::new(SOCKET), statements, Duration::MAX).map_err(at(Path::new(SOCKET)))?;
+    Ok(rows.into_iter().filter_map(|row| row.into_iter().next()).collect())
+}
+
+/// Runs `statements`, which must be empty or end with a semicolon, and then reads the status.
+pub(super) fn status_after(socket: &Path, statements: &str) -> Result<Status, CommandError> {
+    let rows =
+        administer(socket, &format!("{statements}{STATUS_QUERY}"), STATUS_TIMEOUT).map_err(at(socket))?;
+    Ok(Status(rows.into_iter().filter_map(|row| <[String; 2]>::try_from(row).ok()).map(Into::into).collect()))
+}
+
+/// The status of MariaDB, if it answers.
+pub(super) fn status() -> Option<Status> {
+    status_after(Path::new(SOCKET), "").ok()
 }
 
 /// The state of MariaDB, if it answers.
 pub(crate) fn query_node() -> Option<Node> {
-    query_status(Path::new(SOCKET)).ok().map(|rows| Node::of_status(&rows))
+    status().as_ref().map(Node::of_status)
+}
+
+/// Polls until `is_done`, and returns whether that was within `limit`.
+pub(super) fn wait_until(limit: Duration, is_done: impl Fn() -> bool) -> bool {
+    let began = Instant::now();
+    while !is_done() {
+        if began.elapsed() > limit {
+            return false;
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    true
 }
 
 /// The state of a MariaDB that does not answer.
@@ -61,11 +86,14 @@ struct Installed {
 }
 
 impl Installed {
-    /// Caches the answer for a minute. During an outage, every host requests a report each second.
-    fn read() -> Result<Self, CommandError> {
+    /// Caches the answer for a minute, and while MariaDB serves. Each change and each second of an outage needs a report.
+    fn read(is_serving: bool) -> Result<Self, CommandError> {
         static CACHE: Mutex<Option<(Instant, Installed)>> = Mutex::new(None);
         let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
-        let cached = match cache.take().filter(|(read_at, _)| read_at.elapsed() < Duration::from_secs(60)) {
+        let cached = match cache
+            .take()
+            .filter(|(read_at, _)| is_serving || read_at.elapsed() < Duration::from_secs(60))
+        {
             Some(cached) => cached,
             None => {
                 (Instant::now(), Self { directory: DataDirectory::find()?, series: mariadb::installed() })
@@ -79,35 +107,24 @@ impl Galera {
     /// Reads this host's state. `is_in_setup` says that `apelora setup` is running, which includes a restore.
     pub(crate) fn report(&self, is_in_setup: bool) -> Result<Report, CommandError> {
         let record = self.record()?;
-        let node = query_node().unwrap_or_else(unit_state);
-        let Installed { directory, series } = Installed::read()?;
-        let mut report = Report {
-            hosts: self.hosts.clone(),
-            node,
-            view: directory.view()?,
-            series,
-            allows_missing_host: false,
-            order: self.order(),
-            record,
-        };
-        if report.node != Node::Down {
-            return Ok(report);
+        let mut node = query_node().unwrap_or_else(unit_state);
+        let Installed { directory, series } = Installed::read(matches!(node, Node::Serving(_)))?;
+        // The position confirms changes, so the data must be on disk. The watchdog flushes them when it ends the join.
+        if record.is_joining && matches!(node, Node::Serving(_)) {
+            directory.flush()?;
         }
-        if let Some(reason) = self.busy_reason(is_in_setup) {
-            report.node = Node::Busy(reason.to_owned());
+        if node == Node::Down
+            && let Some(reason) = self.busy_reason(is_in_setup)
+        {
+            node = Node::Busy(reason.to_owned());
         }
-        report.allows_missing_host = Settings::read(&self.installation).is_ok_and(|settings| {
-            settings
-                .get("database_recover_without_host")
-                .is_none_or(|value| truth(value.trim()) == Some(true))
-        });
-        Ok(report)
+        let (hosts, view, order) = (self.hosts.clone(), directory.view()?, self.order());
+        Ok(Report { hosts, node, view, series, allows_missing_host: true, order, record })
     }
 
     /// Deletes the order once the database works. A suspended command must not force a second recovery.
     pub(crate) fn end_order(&self) -> Result<(), CommandError> {
-        let path = self.path(ORDER);
-        optional(fs::remove_file(&path)).map(drop).map_err(at(&path))
+        remove(&self.path(ORDER))
     }
 
     fn order(&self) -> Option<Order> {

@@ -23,6 +23,7 @@ use crate::system::single_thread_runtime;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The agents of the hosts that run a worker, by their addresses in the database.
+#[derive(Clone)]
 pub(crate) struct Peers {
     link: Link,
     hosts: BTreeMap<IpAddr, (String, Host)>,
@@ -63,6 +64,11 @@ impl Peers {
         polls.join_all().await.into_iter().collect()
     }
 
+    /// Asks one host's agent for its report.
+    pub(super) async fn report(&self, address: IpAddr) -> Option<Report> {
+        poll_agent(&self.link, &self.hosts.get(&address)?.1).await.report().cloned()
+    }
+
     /// Like [`Self::poll`], outside a runtime.
     pub(super) fn poll_blocking(
         &self,
@@ -79,10 +85,11 @@ impl Galera {
     }
 }
 
-/// Whether a Galera node is running on any of these hosts.
-pub(super) fn is_any_node_running(hosts: impl IntoIterator<Item = IpAddr>) -> Result<bool, CommandError> {
-    let probe_all = async { hosts.into_iter().map(is_node_running).collect::<JoinSet<_>>().join_all().await };
-    Ok(single_thread_runtime()?.block_on(probe_all).contains(&true))
+/// Those of the `hosts` on which a Galera node is running.
+pub(super) fn running_nodes(hosts: impl IntoIterator<Item = IpAddr>) -> Result<Vec<IpAddr>, CommandError> {
+    let probe = async |host| is_node_running(host).await.then_some(host);
+    let probe_all = async { hosts.into_iter().map(probe).collect::<JoinSet<_>>().join_all().await };
+    Ok(single_thread_runtime()?.block_on(probe_all).into_iter().flatten().collect())
 }
 
 async fn is_node_running(host: IpAddr) -> bool {

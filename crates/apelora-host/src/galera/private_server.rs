@@ -6,6 +6,7 @@ use std::process::{Child, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
 
+use apelora_galera::Status;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::data_directory::DataDirectory;
@@ -23,7 +24,7 @@ pub(super) struct PrivateServer {
 }
 
 fn file(data: &DataDirectory, extension: &str) -> PathBuf {
-    data.runtime.join("apelora-galera").with_extension(extension)
+    data.socket.with_file_name("apelora-galera").with_extension(extension)
 }
 
 impl PrivateServer {
@@ -41,14 +42,14 @@ impl PrivateServer {
             "--wsrep-cluster-address=gcomm://",
             "--wsrep-cluster-name=apelora-recovery",
         ];
-        Self::start(data, &options, |status| status.contains("wsrep_ready\tON"))
+        Self::start(data, &options, |status| status.get("wsrep_ready") == "ON")
     }
 
     /// There is no time limit, because InnoDB's crash recovery has none.
     fn start(
         data: &DataDirectory,
         options: &[&str],
-        is_ready: fn(&str) -> bool,
+        is_ready: fn(&Status) -> bool,
     ) -> Result<Self, CommandError> {
         end_leftover(data)?;
         let (socket, log) = (file(data, "sock"), file(data, "log"));
@@ -66,7 +67,7 @@ impl PrivateServer {
             .map_err(|error| CommandError::escaped(format_args!("`mariadbd` cannot be run: {error}")))?;
         let mut server = Self { child, socket, log };
         loop {
-            match node::query_status(&server.socket) {
+            match node::status_after(&server.socket, "") {
                 Ok(status) if is_ready(&status) => return Ok(server),
                 Err(error) if error.to_string().contains("Access denied") => return Err(error),
                 _ if server.child.try_wait()?.is_some() => return Err(server.failure("start")),

@@ -2,6 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
+use apelora_client::api_address;
+use apelora_http::Endpoint;
+
 use super::programs::{answer, command};
 
 /// The address from which this host reaches `peer`. Nothing is sent.
@@ -14,6 +17,16 @@ pub fn address_towards(peer: SocketAddr) -> Option<IpAddr> {
 
 pub fn is_own(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_ok()
+}
+
+/// Whether the URL of a server names this host.
+pub fn is_own_url(url: &str) -> bool {
+    match api_address("endpoint", url, true).map(|address| address.endpoint) {
+        Ok(Endpoint::Http(at) | Endpoint::Https(at)) => {
+            at.host() == "localhost" || at.host().parse().is_ok_and(is_own)
+        }
+        _ => false,
+    }
 }
 
 /// All addresses but those of the loopback and the link.

@@ -1,7 +1,7 @@
 //! Runs the programs that setup and the agent rely on: `systemctl`, `apt-get`, `apelora-galera` and Apelora itself.
 
 use std::io::Write as _;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::command_error::CommandError;
@@ -30,14 +30,30 @@ pub fn run(command: &mut Command, input: &str) -> Result<(), CommandError> {
 
 /// Like [`run`], and returns the standard output.
 pub fn output(command: &mut Command, input: &str) -> Result<String, CommandError> {
-    let words = std::iter::once(command.get_program()).chain(command.get_args());
-    let name = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
     let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let output = child.and_then(|mut child| {
         // A program that has ended early says why in its output.
         drop(child.stdin.take().map(|mut stdin| stdin.write_all(input.as_bytes())));
         child.wait_with_output()
     });
+    result_of(command, output)
+}
+
+/// Runs `from | to`, and fails if either does.
+pub(crate) fn pipe(from: &mut Command, to: &mut Command) -> Result<(), CommandError> {
+    let mut first = match from.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn() {
+        Ok(child) => child,
+        Err(error) => return result_of(from, Err(error)).map(drop),
+    };
+    let second = to.stdin(first.stdout.take().map_or_else(Stdio::null, Stdio::from)).output();
+    // The command keeps its end of the pipe open, on which the first program could wait forever.
+    to.stdin(Stdio::null());
+    result_of(to, second).and(result_of(from, first.wait_with_output())).map(drop)
+}
+
+fn result_of(command: &Command, output: std::io::Result<Output>) -> Result<String, CommandError> {
+    let words = std::iter::once(command.get_program()).chain(command.get_args());
+    let name = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
     let output =
         output.map_err(|error| CommandError::escaped(format_args!("`{name}` cannot be run: {error}")))?;
     if output.status.success() {
@@ -87,12 +103,6 @@ pub fn restart(unit: &str) -> Result<(), CommandError> {
 pub fn renew(unit: &str) -> Result<(), CommandError> {
     let verb = if property(unit, "ActiveState") == "failed" { "restart" } else { "try-restart" };
     systemctl(&[verb, "--no-block", unit])
-}
-
-/// Starts a command line of `apelora-galera`. It is looked for in `PATH` only if the package has not installed it.
-pub fn galera_command(words: &[&str]) -> Command {
-    let program = if std::path::Path::new(GALERA).exists() { GALERA } else { "apelora-galera" };
-    command(&[&[program], words].concat())
 }
 
 /// Runs `apelora-galera` outside the sandbox of the calling service.

@@ -22,7 +22,7 @@ use crate::sharing::network_lease;
 pub const GALERA_PEM: &str = "etc/mysql/apelora.pem";
 pub const GALERA_CONFIG: &str = "etc/mysql/mariadb.conf.d/90-apelora.cnf";
 /// Begins the line of [`GALERA_PEM`] that names the database's hosts.
-const HOSTS_LINE: &str = "Hosts: ";
+pub(crate) const HOSTS_LINE: &str = "Hosts: ";
 
 /// The files as they were at one moment. It has no `Debug`, because it holds every secret.
 #[derive(Clone)]

@@ -19,6 +19,10 @@ use crate::sharing::https::{AUTHORITY_FILE, first_certificate};
 pub(crate) const NOTES: &str = "var/lib/apelora-backup";
 /// An empty file with the time of the last good backup.
 const SUCCEEDED: &str = "succeeded";
+/// Exists while the latest daily backup has failed.
+pub(crate) const FAILED: &str = "failed";
+/// The certificate of the replicated database, without its key.
+pub(crate) const DATABASE_CERTIFICATE: &str = "database.crt";
 /// Lists the backups that were saved before a full state transfer, one absolute path per line.
 pub(crate) const UNREPLICATED: &str = "unreplicated";
 /// Maximum number of those paths in a worker's report.
@@ -51,13 +55,13 @@ fn read(installation: &Installation, own: Option<(Purpose, PathBuf)>) -> Upkeep 
     let https = path_of(installation, &Settings { toml, ..Settings::default() }, "tls_cert");
     let fixed = [
         (Purpose::HttpsAuthority, installation.file(AUTHORITY_FILE)),
-        (Purpose::Database, notes.join("database.crt")),
+        (Purpose::Database, notes.join(DATABASE_CERTIFICATE)),
     ];
     let files = own.into_iter().chain(https.map(|path| (Purpose::Https, path))).chain(fixed);
     Upkeep {
         backed_up_at: notes.join(SUCCEEDED).metadata().ok().map(|file| file.mtime()),
         daily_since: installation.root().join(TIMER).symlink_metadata().ok().map(|link| link.mtime()),
-        has_backup_failed: notes.join("failed").exists(),
+        has_backup_failed: notes.join(FAILED).exists(),
         unreplicated_backups: unreplicated_backups(&notes),
         certificates: files.filter_map(|(purpose, path)| certificate(purpose, &path)).collect(),
     }

@@ -260,7 +260,7 @@ pub fn readers_of(edits: &Edits, settings: &Settings, files: &Files) -> BTreeSet
         |key| READ_ONCE.iter().any(|it| file_key(&files.installation, settings, it).as_ref() == Some(key));
     let readers = [(SERVER, ServerOptions::settings()), (WORKER, WorkerOptions::settings())];
     let units = edits.keys().flat_map(|key| match key {
-        _ if crate::upgrade::dry_run::is_key(key) => vec![WORKER],
+        _ if crate::upgrade::is_removed(key) => vec![WORKER],
         Key::Setting(name) => readers
             .iter()
             .filter(|(_, all)| all.iter().any(|it| it.name == name))

@@ -20,7 +20,7 @@ const EARLIER: &str = "earlier-";
 /// Whether an undo brings this part back. An earlier URL of the database could lead to old data, or to none.
 fn is_undone(key: &Key) -> bool {
     match key {
-        _ if crate::upgrade::dry_run::is_key(key) => false,
+        _ if crate::upgrade::is_removed(key) => false,
         Key::Setting(name) => name != DATABASE_URL,
         Key::ServerVariable(name) | Key::WorkerVariable(name) => *name != variable_name(DATABASE_URL),
         _ => is_in_files(key),

@@ -4,7 +4,6 @@
 //! that was in a dry run cannot act in between.
 
 use apelora_maintenance::Authority;
-use apelora_sharing::Key;
 use apelora_store::{OperatorWriteError, Store};
 
 use crate::config::{UsageError, truth};
@@ -15,15 +14,6 @@ use crate::system;
 pub const NAME: &str = "dry_run";
 /// The setting's environment variable.
 pub(crate) const VARIABLE: &str = "APELORA_DRY_RUN";
-
-/// Whether `key` is the setting, in any of its files.
-pub(crate) fn is_key(key: &Key) -> bool {
-    match key {
-        Key::Setting(name) => name == NAME,
-        Key::ServerVariable(name) | Key::WorkerVariable(name) => name == VARIABLE,
-        _ => false,
-    }
-}
 
 /// Whether the setting kept the worker from acting. A value that is no boolean did so too.
 pub fn is_on(settings: &Settings) -> bool {

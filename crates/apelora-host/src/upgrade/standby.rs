@@ -8,13 +8,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use apelora_status::VERSION;
-use apelora_store::{DatabaseUrl, Engine, Store, StoreConfig, own_version};
+use apelora_store::{DatabaseUrl, Store, StoreConfig, own_version};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::command_error::CommandError;
 use crate::config::Installation;
-use crate::local::snapshot::GALERA_CONFIG;
+use crate::galera::Galera;
 use crate::outage_notifier::OutageNotifier;
 use crate::sharing::gate::announce;
 use crate::sharing::state::Installed;
@@ -27,8 +27,7 @@ const RUNNING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Returns once the database belongs to this version. It returns at once if no agent would upgrade that database.
 pub async fn wait(installation: &Installation, url: &DatabaseUrl, notifier: Option<&mut OutageNotifier>) {
-    let is_replicated = url.engine() == Engine::MariaDb && installation.root().join(GALERA_CONFIG).exists();
-    if !is_replicated || Installed::read(installation).is_none() {
+    if !Galera::is_at(installation, url) || Installed::read(installation).is_none() {
         return;
     }
     // The service's own connection reports any error.

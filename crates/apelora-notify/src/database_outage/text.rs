@@ -9,7 +9,7 @@ use super::Diagnosis;
 use crate::message::{Content, Severity, Topic, list};
 
 const GALERA_STATUS: &str = "apelora-galera status";
-const RUNBOOK: &str = "runbooks/night#the-database-is-unavailable";
+const RUNBOOK: &str = "runbooks/site-outage#the-database-is-unavailable";
 
 /// Why an outage is notified.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -28,6 +28,15 @@ fn each_recovery_is_notified_once_without_a_status_change() {
 }
 
 #[test]
+fn automatic_recovery_without_a_host_pages_nobody() {
+    let mut rig = Rig::new();
+    rig.recoveries = vec![recovery("automatic", &["10.0.0.13"])];
+    rig.play(&protected(), 30);
+    assert_eq!(rig.contents("all")[0].lines[2], "No confirmed change was lost. No action required.");
+    assert!(rig.contents("pager").is_empty());
+}
+
+#[test]
 fn first_target_is_not_notified_of_earlier_recoveries() {
     let mut rig = Rig::new();
     rig.memory.clear();

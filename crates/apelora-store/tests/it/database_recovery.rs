@@ -28,7 +28,7 @@ on_every_engine!(
         assert_eq!(
             lab.texts("SELECT summary FROM apelora_audit WHERE action = 'database.recovered'").await,
             ["The replicated database was recovered automatically from 10.0.0.11, without 10.0.0.13. \
-              The last commits may have been lost, so stored proofs of fencing were discarded."]
+              No confirmed change was lost. The leader's last writes may have been, so stored proofs of fencing were discarded."]
         );
     }
 );

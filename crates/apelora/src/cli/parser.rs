@@ -1,11 +1,12 @@
 //! Parses the command line, with the conventions that all commands share.
 
 use std::ffi::OsString;
+use std::path::Path;
 
 use clap::error::{ContextKind, ContextValue};
-use clap::{Command, CommandFactory as _, FromArgMatches as _};
+use clap::{Command, CommandFactory as _, FromArgMatches as _, Parser as _};
 
-use super::{Cli, examples, groups};
+use super::{Cli, GaleraCommand, examples, groups};
 
 /// Commands, and other names by which people try to call them.
 const ALIASES: [(&str, &str); 4] =
@@ -86,6 +87,11 @@ fn with_conventions(mut command: Command, path: &str) -> Command {
 /// # Errors
 /// Fails on wrong usage, and if the arguments ask for help or for the version.
 pub(crate) fn try_parse(arguments: impl Iterator<Item = OsString>) -> Result<Cli, clap::Error> {
+    let mut arguments = arguments.peekable();
+    if arguments.peek().is_some_and(|program| Path::new(program).ends_with("apelora-galera")) {
+        return GaleraCommand::try_parse_from(arguments)
+            .map(|command| Cli { command: super::Command::Galera(command) });
+    }
     let matches = command()
         .try_get_matches_from(attach_texts(arguments))
         .map_err(suggest_only_for_typos)

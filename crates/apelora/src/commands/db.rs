@@ -20,8 +20,10 @@ pub(super) use self::taken_back::about_targets;
 use super::server;
 use crate::cli::{DbArgs, DbCommand};
 use crate::command_error::CommandError;
-use crate::config::{DatabaseOptions, EnvVars};
+use crate::config::{DatabaseOptions, EnvVars, Installation};
+use crate::galera::{Galera, manual};
 use crate::output::{Format, print, print_message, progress_bar};
+use crate::printable::printable;
 use crate::{logging, system};
 
 /// The number of nodes per backfill transaction. Larger batches would block other requests for longer.
@@ -30,7 +32,7 @@ pub(super) const BACKFILL_BATCH: u32 = 100;
 pub(super) fn run(command: DbCommand, environment: EnvVars) -> Result<(), CommandError> {
     match command {
         DbCommand::Upgrade(args) => upgrade::run(args, environment),
-        DbCommand::Status(args) => execute(args, environment, status),
+        DbCommand::Status(args) => run_status(args, environment),
         DbCommand::Backfill(args) => execute(args, environment, backfill),
         DbCommand::Backup(args) => backup::run(args, environment),
         DbCommand::Restore(args) => restore::run(args, environment),
@@ -50,7 +52,24 @@ pub(super) fn execute(
     system::single_thread_runtime()?.block_on(action(&config, args.output.format))
 }
 
-async fn status(config: &DatabaseOptions, format: Format) -> Result<(), CommandError> {
+fn run_status(args: DbArgs, environment: EnvVars) -> Result<(), CommandError> {
+    // Only root can read the health, and loading the settings may change the user.
+    let installation = Installation::new(&environment);
+    let health = Galera::find(&installation).ok().flatten().and_then(|galera| manual::health(&galera).ok());
+    execute(args, environment, async |config, format| {
+        let Some(health) = health.filter(|_| Galera::is_at(&installation, &config.database.database_url))
+        else {
+            return status(config, format, "").await;
+        };
+        let lines: Vec<_> = health.lines.iter().map(|line| printable(line)).collect();
+        let replication = format!("\nreplication     {}", lines.join("\n                "));
+        let result = status(config, format, &replication).await;
+        result.map_err(|error| CommandError::Failed(format!("{error}{replication}")))
+    })
+}
+
+/// `replication` has the lines about this host's Galera node, each after a line break.
+async fn status(config: &DatabaseOptions, format: Format, replication: &str) -> Result<(), CommandError> {
     let store_config = config.database.store_config();
     let status = Store::status(&store_config).await?;
     let database = config.database.database_url.to_string();
@@ -71,7 +90,7 @@ async fn status(config: &DatabaseOptions, format: Format) -> Result<(), CommandE
         text.push_str(&format!("\nwrites          {writes}"));
         json["write_problem"] = problem.into();
     }
-    print(format, &text, &json)
+    print(format, &(text + replication), &json)
 }
 
 fn write_problem(error: &StoreError) -> String {

@@ -10,6 +10,7 @@ use super::db::{BACKFILL_BATCH, ProgressThrottle};
 use crate::cli::ServiceArgs;
 use crate::command_error::CommandError;
 use crate::config::{EnvVars, Installation, Provenance, ServerOptions};
+use crate::galera::{Galera, confirmation};
 use crate::outage_notifier::{self, OutageNotifier};
 use crate::upgrade::standby;
 use crate::{cleanup, filesystem, logging, repair, signals, system, systemd};
@@ -45,6 +46,8 @@ async fn serve(
         () = &mut stop => return Ok(()),
     }
     standby::address_is_free(&installation).await;
+    let confirmation_socket = Galera::is_at(&installation, &config.database.database_url)
+        .then(|| confirmation::socket(&installation));
     let store = match Store::connect(&StoreConfig::new(config.database.database_url)).await {
         Ok(store) => store,
         Err(error) => {
@@ -55,6 +58,7 @@ async fn serve(
     let certificate = config.tls.as_ref().map(|tls| (Purpose::Https, tls.cert.clone()));
     let http = ServerConfig {
         upkeep: Some(crate::local::upkeep::watch(installation.clone(), certificate)),
+        confirmation_socket,
         auth: config.auth,
         policy: config.policy,
         tls: config.tls,

@@ -8,15 +8,17 @@ use apelora_client::api::{
 };
 use apelora_client::{Client, ClientError};
 use apelora_status::condition::MemberState;
+use apelora_status::upkeep::DatabaseOutage;
 
 use super::api_client;
 use crate::cli::{ClientArgs, InstanceCommand, StatusArgs};
 use crate::colour;
 use crate::command_error::CommandError;
-use crate::config::EnvVars;
+use crate::config::{EnvVars, Installation};
+use crate::local::{database_outage, network};
 use crate::output::{Format, print, print_error, print_raw, terminal_width};
 use crate::printable::printable;
-use crate::system::single_thread_runtime;
+use crate::system::{self, single_thread_runtime};
 use crate::table::{Fit, Table, hanging_indent};
 
 /// The time between two requests of `status --watch`.
@@ -31,7 +33,7 @@ pub(super) fn run(args: StatusArgs, environment: EnvVars) -> Result<(), CommandE
         print_error(&failure);
         if format == Format::Json {
             // The exit code says the same if the output is closed.
-            let _ = print(format, "", &no_verdict(&failure));
+            let _ = print(format, "", &no_verdict(format!("The status is unavailable: {failure}"), true));
         }
         Level::Unknown
     });
@@ -42,11 +44,11 @@ pub(super) fn run(args: StatusArgs, environment: EnvVars) -> Result<(), CommandE
 }
 
 /// Returns what programs read if the command got no verdict.
-fn no_verdict(failure: &CommandError) -> Status {
+fn no_verdict(headline: String, needs_person: bool) -> Status {
     Status {
         level: Level::Unknown,
-        needs_person: true,
-        headline: format!("The status is unavailable: {failure}"),
+        needs_person,
+        headline,
         brief: "The status is unavailable.".to_owned().into(),
         summary: None,
         protected: 0,
@@ -60,16 +62,50 @@ fn no_verdict(failure: &CommandError) -> Status {
 }
 
 fn show(args: StatusArgs, environment: EnvVars) -> Result<Level, CommandError> {
+    let installation = Installation::new(&environment);
     let (client, format) = api_client::create(args.common, environment)?;
     if args.watch {
-        return single_thread_runtime()?.block_on(watch(&client, format));
+        return single_thread_runtime()?.block_on(watch(&client, format, &installation));
     }
-    let (status, pages) = api_client::block_on(read(&client))?;
-    match print(format, &render(&status, &pages, terminal_width()), &status) {
+    let (status, text) = single_thread_runtime()?.block_on(describe(&client, &installation))?;
+    match print(format, &text, &status) {
         // A script that reads only the headline still gets the verdict's exit code.
         Ok(()) | Err(CommandError::OutputClosed) => Ok(status.level),
         Err(failure) => Err(failure),
     }
+}
+
+/// Reads and formats the status. If this host has no database, its agent says why.
+async fn describe(client: &Client, installation: &Installation) -> Result<(Status, String), CommandError> {
+    let answer = read(client).await;
+    let is_own_server = async || client.pages_url().await.is_ok_and(|url| network::is_own_url(&url));
+    let outage = match database_outage::report(installation, system::unix_time()) {
+        Some(outage) if is_own_server().await => Some(outage),
+        _ => None,
+    };
+    match (answer, outage) {
+        (Ok((status, pages)), outage) => {
+            let diagnosis =
+                outage.filter(|_| status.level == Level::Unknown).map(|it| format!("\n\n{}", diagnose(&it)));
+            let text = render(&status, &pages, terminal_width()) + &diagnosis.unwrap_or_default();
+            Ok((status, text))
+        }
+        (Err(_), Some(outage)) => {
+            let text = diagnose(&outage);
+            Ok((no_verdict(text.clone(), !outage.is_automatic), text))
+        }
+        (Err(error), None) => Err(error.into()),
+    }
+}
+
+fn diagnose(outage: &DatabaseOutage) -> String {
+    let action = if outage.is_automatic { "No action required yet." } else { "Action required." };
+    let command = outage.command.as_ref().map(|command| format!("\n  {}", printable(command)));
+    format!(
+        "The database is unavailable on this host. {action} {}{}",
+        printable(&outage.cause),
+        command.unwrap_or_default()
+    )
 }
 
 /// Reads the status, and the address of the web pages that have its runbooks.
@@ -78,14 +114,12 @@ pub(super) async fn read(client: &Client) -> Result<(Status, String), ClientErro
 }
 
 /// Prints the verdict whenever it changes, and goes on after errors. Returns only if the output fails.
-async fn watch(client: &Client, format: Format) -> Result<Level, CommandError> {
+async fn watch(client: &Client, format: Format, installation: &Installation) -> Result<Level, CommandError> {
     let clears = format == Format::Text && std::io::stdout().is_terminal();
     let mut shown = None;
     loop {
-        let answer = read(client).await.map_err(CommandError::from);
-        let text = answer
-            .as_ref()
-            .map_or_else(ToString::to_string, |(status, pages)| render(status, pages, terminal_width()));
+        let answer = describe(client, installation).await;
+        let text = answer.as_ref().map_or_else(ToString::to_string, |(_, text)| text.clone());
         if shown.as_ref() != Some(&text) {
             if format == Format::Text && (clears || shown.is_some()) {
                 print_raw(if clears { CLEAR_SCREEN } else { "\n" })?;
@@ -273,7 +307,7 @@ mod tests {
 
     #[test]
     fn a_terminal_gets_the_title_first_and_a_script_the_whole_headline() {
-        let mut status = no_verdict(&CommandError::Failed("A. B. C.".to_owned()));
+        let mut status = no_verdict("The status is unavailable: A. B. C.".to_owned(), true);
         status.brief.details = Some("B. C.".to_owned());
         assert_eq!(opening(&status, Some(80)), "The status is unavailable.\n\nB. C.");
         assert_eq!(opening(&status, None), status.headline);

@@ -27,8 +27,7 @@ fn references(source: &str) -> Vec<(String, String)> {
 #[test]
 fn quoted_sections_exist_in_the_manual() {
     let crates = fs::read_dir(root().join("crates")).unwrap();
-    let mut files: Vec<_> = crates.flat_map(|entry| rust_files(&entry.unwrap().path().join("src"))).collect();
-    files.push(root().join("packaging/galera/apelora-galera"));
+    let files: Vec<_> = crates.flat_map(|entry| rust_files(&entry.unwrap().path().join("src"))).collect();
     let found: Vec<_> =
         files.iter().flat_map(|file| references(&fs::read_to_string(file).unwrap())).collect();
     assert!(found.len() >= 10, "{found:#?}");

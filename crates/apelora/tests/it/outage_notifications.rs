@@ -176,3 +176,24 @@ fn copy_of_another_database_is_ignored() {
     assert_eq!(output.code, 1, "{output:?}");
     assert!(host.path(TARGETS).exists() && !host.path(OUTAGE).exists());
 }
+
+#[test]
+fn status_prints_the_agents_diagnosis_without_a_database() {
+    let (host, server, url) = Host::start(0);
+    server.stop("-KILL");
+    let file = host.path("var/lib/apelora-galera/outage.json");
+    for (report, wanted) in [
+        (
+            json!({"cause": "s3 is unreachable.", "is_automatic": true}),
+            "No action required yet. s3 is unreachable.\n",
+        ),
+        (json!({"cause": "Why.", "command": "run this"}), "Action required. Why.\n  run this\n"),
+    ] {
+        fs::write(&file, report.to_string()).unwrap();
+        let output = run(host.root.path(), &[], &["status", "--endpoint", &url]);
+        assert_eq!(
+            (output.code, output.out),
+            (3, format!("The database is unavailable on this host. {wanted}"))
+        );
+    }
+}

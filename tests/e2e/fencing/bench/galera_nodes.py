@@ -14,8 +14,8 @@ HISTORY = "a0000000-0000-1000-8000-000000000000"
 
 
 def provider_options() -> str:
-    script = (ROOT / "packaging/galera/apelora-galera").read_text()
-    return ";".join([*re.findall(r"(?:evs|pc|repl)\.\w+=PT[\d.]+S", script), "gcache.size=8M"])
+    settings = (ROOT / "packaging/galera/90-apelora.cnf").read_text()
+    return ";".join([*re.findall(r"(?:evs|pc|repl)\.\w+=PT[\d.]+S", settings), "gcache.size=8M"])
 
 
 class GaleraNodes:

@@ -2,7 +2,7 @@
 
 A lab's scenarios, each SCENARIO[:JOB,...], run one after the other on one cluster, the page first. `whole-page` goes on
 after the repair. setup.py has `flags`, `outside` and `database`, upgrade.py has those
-that begin with `upgrade` and need a lab of their own, outage.py has `site-outage`, and strict.py has `strict`.
+that begin with `upgrade` and need a lab of their own, outage.py has `site-outage` and `ups`, and strict.py `strict`.
 `year-servers` (servers.py) and `year-changes` (changes.py) go on with the installation that they find,
 or make one. They change the cluster's members, so no other scenario can follow them. `lease` (lease.py) makes
 an installation without BMCs, and must be last too. So must `restore` (restore.py), which loses all hosts,
@@ -173,7 +173,8 @@ ALL = {
     "upgrade": upgrade,
     "upgrade-crash-before": functools.partial(crash, is_after_switch=False),
     "upgrade-crash-after": functools.partial(crash, is_after_switch=True),
-    "site-outage": site_outage,
+    "site-outage": functools.partial(site_outage, has_ups=False),
+    "ups": functools.partial(site_outage, has_ups=True),
     "strict": strict,
     "lxd": lxd.after_the_page,
     **SCENARIOS,

@@ -22,7 +22,7 @@ HALF = "release,reboot,agents,package,restore-armed,restore-barred,bmcs"
 LABS = {
     "lease-first-half": ("13", [f"lease:{HALF}"]),
     "lease-second-half": ("13", [f"lease:not:{HALF}"]),
-    **{name: ("13", [name]) for name in ("year-servers", "year-changes", "restore", "upgrade", "site-outage")},
+    **{name: ("13", [name]) for name in ("year-servers", "year-changes", "restore", "upgrade", "site-outage", "ups")},
     **{name: ("13", [name]) for name in ("upgrade-crash-before", "upgrade-crash-after")},
     "year-replacement": ("13", ["year-replacement"]),
     "patch-day": ("13", ["patch-day"]),

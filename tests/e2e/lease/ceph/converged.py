@@ -27,22 +27,19 @@ WHY_NO_WRITES = f"""
 """
 CERTIFICATE = "/etc/mysql/apelora.pem"
 RECOVERY_STATE = "/var/lib/apelora-galera/recovery.json"
-HALT_DATABASE = """
-    systemctl stop --no-block mariadb
-    systemctl kill --signal=KILL mariadb || true
-    systemctl stop mariadb
-"""
 BOOTSTRAP_DATABASE = """
     data=$(mariadbd --verbose --help | sed -n 's/^datadir  *//p')
     sed -i 's/^safe_to_bootstrap: 0/safe_to_bootstrap: 1/' "$data/grastate.dat"
     touch /run/apelora-galera.bootstrap
     systemctl start mariadb
 """
+# Without host agents, the answer to a stored change says that no other host has confirmed it.
 CREATE_NODE = """python3 -c '
-import urllib.request
+import http.client
 headers = {"Content-Type": "application/json", "X-OpenStack-Ironic-API-Version": "1.115"}
-request = urllib.request.Request("http://127.0.0.1:6385/v1/nodes", b"{\\"driver\\": \\"fake-hardware\\"}", headers)
-print(urllib.request.urlopen(request, timeout=10).status)'
+server = http.client.HTTPConnection("127.0.0.1", 6385, timeout=10)
+server.request("POST", "/v1/nodes", b"{\\"driver\\": \\"fake-hardware\\"}", headers)
+print(server.getresponse().read().decode())'
 """
 
 
@@ -67,7 +64,7 @@ class Site:
     def recover_database(self) -> None:
         """Stands in for the host agents, which this lab lacks. All hosts must have the same data."""
         first, *others = self.hosts
-        in_parallel(lambda host: host.shell(HALT_DATABASE), self.hosts)
+        in_parallel(lambda host: host.shell("systemctl stop mariadb"), self.hosts)
         first.shell(BOOTSTRAP_DATABASE)
         for host in others:
             host.shell("systemctl start mariadb")
@@ -100,7 +97,7 @@ class Site:
 
         def serves(host: Container) -> float:
             what = f"{host.name} writes to the database"
-            wait_until(lambda: host.shell(CREATE_NODE) == "201", what, RETURNS_WITHIN, every=3)
+            wait_until(lambda: "the change was made" in host.shell(CREATE_NODE), what, RETURNS_WITHIN, every=3)
             return time.monotonic() - began
 
         storage, database = in_parallel(lambda check: max(in_parallel(check, self.hosts)), (writes, serves))
@@ -190,7 +187,7 @@ def cut_shutdown(lab: Lab) -> None:
         in_parallel(site.expect_writing, site.hosts)
         lab.leader.wait_for(network.MEMBERS, is_armed, "all members are armed without the database")
         lab.note("all write to Ceph and are armed; the database is bootstrapped")
-        # With or without the lease, Galera forgets its last majority when it is stopped without one.
+        # The members may have saved different views, from which only the host agents would recover.
         site.recover_database()
 
 

@@ -71,7 +71,8 @@ def add_lease(folder: pathlib.Path, programs: pathlib.Path) -> None:
 def add_server(folder: pathlib.Path, programs: pathlib.Path) -> None:
     """Adds what the server and the replicated database need besides their units."""
     add(folder, "usr/bin/apelora", programs / "apelora", 0o755)
-    add(folder, "usr/sbin/apelora-galera", ROOT / "packaging/galera/apelora-galera", 0o755)
+    (folder / "usr/sbin").mkdir(exist_ok=True)
+    (folder / "usr/sbin/apelora-galera").symlink_to("../bin/apelora")
     add(folder, "usr/lib/tmpfiles.d/apelora.conf", ROOT / "packaging/systemd/tmpfiles.conf")
     add(folder, "etc/apelora/apelora.toml", 'auth_strategy = "noauth"\n')
     for name in ("server.env", "worker.env"):

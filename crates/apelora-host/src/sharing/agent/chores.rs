@@ -33,7 +33,11 @@ impl Chores {
     /// Returns whether the report was stored.
     pub(super) async fn run(&mut self, agent: &Agent) -> bool {
         let adopted = if agent.watches_database() {
-            agent.carry_over_dry_run().await.and(agent.adopt_edits().await).and(agent.follow_renewal().await)
+            agent
+                .drop_removed_settings()
+                .await
+                .and(agent.adopt_edits().await)
+                .and(agent.follow_renewal().await)
         } else {
             Ok(())
         };

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use crate::command_error::CommandError;
 use crate::config::Installation;
+use crate::galera::Galera;
 use crate::local::files::Files;
 use crate::local::settings::{DATABASE_URL, Settings, is_sqlite, variable_name};
 use crate::sharing::protocol::Refusal;
@@ -55,6 +56,12 @@ impl Database {
     /// Whether the database is a file, which no other host changes.
     pub(super) fn is_file(&self) -> bool {
         self.url().is_ok_and(|url| is_sqlite(&url))
+    }
+
+    /// Whether the database is this host's Galera node.
+    pub(super) fn is_replicated(&self) -> bool {
+        let url = self.url().ok().and_then(|url| DatabaseUrl::parse(&url).ok());
+        url.is_some_and(|url| Galera::is_at(&self.installation, &url))
     }
 
     /// Runs `job`. An error of the job is one of the database.

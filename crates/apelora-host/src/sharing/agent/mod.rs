@@ -4,6 +4,7 @@ mod admission;
 mod catch_up;
 mod chores;
 mod commit;
+mod confirmations;
 mod database;
 mod recovery;
 mod requests;
@@ -108,6 +109,7 @@ pub fn run(files: Files) -> Result<(), CommandError> {
         tokio::spawn(requests::serve(Arc::clone(&agent), listener));
         tokio::spawn(tunnel::serve(Arc::clone(&agent)));
         tokio::spawn(recovery::run(Arc::clone(&agent)));
+        tokio::spawn(confirmations::serve(Arc::clone(&agent)));
         tokio::spawn(upgrade::run(Arc::clone(&agent)));
         let (follower, worker) = (Arc::clone(&agent), Arc::clone(&agent));
         tokio::spawn(async move {

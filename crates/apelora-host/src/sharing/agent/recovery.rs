@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use apelora_galera::{
-    Action, Blocker, Diagnosis, Node, Report, Situation, Survey, View, describe_rival, diagnose, next_action,
+    Action, Blocker, Diagnosis, Node, Report, STATUS_COMMAND, Situation, Survey, View, describe_rival,
+    diagnose, next_action,
 };
 use apelora_status::upkeep::DatabaseOutage;
 use tokio::task::block_in_place;
@@ -24,7 +25,7 @@ use crate::system;
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause between two surveys while it is not.
 const OUTAGE_INTERVAL: Duration = Duration::from_secs(1);
-/// The time between two surveys while it is serving. They keep the set of gated peers current.
+/// The time between two surveys while it is serving. They find a second database.
 const PEER_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a new diagnosis must last before it is published. A booting host passes through states that need nobody.
 const DIAGNOSIS_DELAY: Duration = Duration::from_secs(15);
@@ -104,11 +105,8 @@ impl Recovery {
 
     /// Whether the node is serving, and no survey is due. This is much cheaper than a report.
     fn has_nothing_to_do(&self, galera: &Galera) -> Result<bool, CommandError> {
-        let record = galera.record()?;
-        let knows_peers = record.gated_peers.len() + 1 == galera.hosts.len();
-        let interval = if knows_peers { PEER_INTERVAL } else { 2 * IDLE_INTERVAL };
-        Ok(record.hold.is_none()
-            && self.surveyed_at.is_some_and(|at| at.elapsed() < interval)
+        Ok(galera.record()?.hold.is_none()
+            && self.surveyed_at.is_some_and(|at| at.elapsed() < PEER_INTERVAL)
             && matches!(node::query_node(), Some(Node::Serving(_))))
     }
 
@@ -157,7 +155,6 @@ fn act(galera: &Galera, survey: &Survey, action: &Action) -> Result<(), CommandE
         if is_current {
             record.apply(survey.address, action);
         }
-        survey.update_gated_peers(&mut record.gated_peers);
         is_current
     })?;
     match action {
@@ -191,5 +188,11 @@ fn act(galera: &Galera, survey: &Survey, action: &Action) -> Result<(), CommandE
 
 fn outage(diagnosis: Diagnosis) -> DatabaseOutage {
     let Diagnosis { missing, cause, command } = diagnosis;
-    DatabaseOutage { missing, cause, is_automatic: command.is_none(), command }
+    let is_automatic = command.is_none();
+    DatabaseOutage {
+        missing,
+        cause,
+        is_automatic,
+        command: command.filter(|command| command != STATUS_COMMAND),
+    }
 }

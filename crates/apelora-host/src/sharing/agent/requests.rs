@@ -158,7 +158,13 @@ impl Agent {
             return Ok(next.map(|next| self.describe(&joined.version, &next)).unwrap_or_default());
         }
         let (before, after) = self.commit(&order).await?;
-        Ok(Changed { behind: self.spread(&before, &after).await, ..self.describe(&before, &after) })
+        // A host that the change removes still confirms it, because it learns of that only afterwards.
+        let is_empty = matches!(change, Change::Edits(edits) if edits.is_empty());
+        let confirmed =
+            if self.database.is_replicated() && !is_empty { self.confirm(&joined).await } else { Ok(()) };
+        let behind = self.spread(&before, &after).await;
+        confirmed.map_err(|error| Refusal::Final(error.to_string()))?;
+        Ok(Changed { behind, ..self.describe(&before, &after) })
     }
 
     /// A host can lock only the member that has its name.

@@ -21,7 +21,7 @@ use crate::local::settings::Settings;
 use crate::sharing::protocol::{Change, Refusal};
 use crate::sharing::state::database_of;
 use crate::system;
-use crate::upgrade::{ACTOR, dry_run};
+use crate::upgrade::{ACTOR, dry_run, is_removed};
 
 /// The pause between two checks while the database belongs to this version.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -187,12 +187,12 @@ impl Agent {
         }
     }
 
-    /// Stores the value of the former setting `dry_run`, and then removes it from the shared configuration.
-    pub(super) async fn carry_over_dry_run(&self) -> Result<(), Refusal> {
+    /// Takes the removed settings out of the shared configuration, after it has stored the value of `dry_run`.
+    pub(super) async fn drop_removed_settings(&self) -> Result<(), Refusal> {
         let joined = self.joined();
         let items = joined.version.items();
         let edits: Edits =
-            items.keys().filter(|key| dry_run::is_key(key)).map(|key| (key.clone(), None)).collect();
+            items.keys().filter(|key| is_removed(key)).map(|key| (key.clone(), None)).collect();
         if edits.is_empty() {
             return Ok(());
         }

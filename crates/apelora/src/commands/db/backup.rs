@@ -14,7 +14,7 @@ use crate::cli::DbBackupArgs;
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
 use crate::local::files::{at, dated};
-use crate::local::{programs, upkeep};
+use crate::local::upkeep;
 use crate::output::{print, print_message};
 use crate::printable::printable;
 use crate::system;
@@ -39,7 +39,7 @@ pub(super) fn run(args: DbBackupArgs, environment: EnvVars) -> Result<(), Comman
         }
         // The daily backups begin with `apelora-`, and only those are deleted in turn.
         Place::Replicated => target(path, &usual, "manual-", ".sql.gz").and_then(|(target, _turn)| {
-            programs::run(programs::galera_command(&["dump"]).arg(&target), "").map(|()| target)
+            crate::galera::backup::dump(&job.installation, &target).map(|()| target)
         }),
     };
     let backup = written.map_err(saying("No backup was made, and earlier ones are unchanged"))?;

@@ -9,8 +9,7 @@ use crate::cli::DbArgs;
 use crate::command_error::CommandError;
 use crate::commands::server::close_store;
 use crate::config::{DatabaseOptions, EnvVars, Installation, Loaded};
-use crate::galera::SOCKET;
-use crate::local::snapshot::GALERA_CONFIG;
+use crate::galera::{Galera, SOCKET, is_local};
 use crate::output::Format;
 use crate::{logging, system};
 
@@ -40,12 +39,11 @@ impl Job {
         let Loaded { config, account, .. } = args.config.load_with_account(environment)?;
         logging::init(&config.log);
         let url = &config.database.database_url;
-        let is_local = url.engine() == Engine::MariaDb && url.to_string().ends_with("@localhost/apelora");
         let place = match url.file() {
             // The file behind a link is what must be replaced.
             Some(file) => Place::File(file.canonicalize().or_else(|_| std::path::absolute(&file))?),
-            None if is_local && installation.root().join(GALERA_CONFIG).exists() => Place::Replicated,
-            None if is_local && !Path::new(SOCKET).exists() => {
+            None if Galera::is_at(&installation, url) => Place::Replicated,
+            None if is_local(url) && !Path::new(SOCKET).exists() => {
                 let error = not_ours(url, "is run by somebody else");
                 return Err(saying(
                     "If this host is new, and the others are lost, `apelora setup --restore` brings all back",

@@ -9,15 +9,17 @@ use apelora_fencing::Limits;
 use apelora_store::{AuditQuery, DatabaseUrl, Direction, Outline, Store, StoreConfig};
 use serde_json::{Value, json};
 
-use super::place::{Job, Place, replicated_url, saying, with_store};
+use super::place::{Job, Place, replicated_url, run_as, saying, with_store};
 use super::taken_back::{TakenBack, about_targets};
 use super::{BACKFILL_BATCH, restore_file};
 use crate::cli::{DbRestoreArgs, DbRestoredArgs};
 use crate::command_error::CommandError;
 use crate::commands::server;
-use crate::config::{DatabaseOptions, EnvVars};
-use crate::local::files::{at, dated};
-use crate::local::programs::{self, galera_command};
+use crate::config::{self, DatabaseOptions, EnvVars, Installation};
+use crate::galera::backup::Loaded;
+use crate::galera::{Galera, confirmation};
+use crate::local::files::at;
+use crate::logging;
 use crate::output::print;
 use crate::printable::printable;
 use crate::system;
@@ -102,21 +104,15 @@ pub(super) fn run(args: DbRestoreArgs, environment: EnvVars) -> Result<(), Comma
         old.unwrap_or_default()
     );
     (json["file"], json["kept"]) = (json!(backup), json!(kept));
-    print(job.format, &text, &json)
+    print(job.format, &text, &json)?;
+    confirm(&job.installation, &job.config)
 }
 
 fn restore_replicated(job: &Job, backup: &Path) -> Result<(Recorded, Option<PathBuf>), CommandError> {
-    let id = apelora_sharing::hex(&system::random::<4>()?);
-    let step = |verb, file: &Path| programs::output(galera_command(&[verb, &id]).arg(file), "");
-    let url = replicated_url(&format!("apelora_loaded_{id}"))?;
-    let ready = step("load", backup).and_then(|_| prepare(job, url, backup)).map_err(saying(UNCHANGED));
-    let ready = ready.map(|recorded| Recorded { replaced: replicated_outline().ok(), ..recorded });
-    let dump = dated(&job.installation.backup_folder(), "before-restore-", ".sql.gz");
-    let result =
-        ready.and_then(|recorded| Ok((recorded, step("swap", &dump)?.lines().next().map(PathBuf::from))));
-    // A failure leaves only a database that nothing uses.
-    let _ = programs::run(&mut galera_command(&["unload", &id]), "");
-    result
+    let loaded = Loaded::new(backup).map_err(saying(UNCHANGED))?;
+    let recorded = prepare(job, replicated_url(&loaded.name())?, backup).map_err(saying(UNCHANGED))?;
+    let recorded = Recorded { replaced: replicated_outline().ok(), ..recorded };
+    Ok((recorded, loaded.swap(&job.installation)?))
 }
 
 fn replicated_outline() -> Result<Outline, CommandError> {
@@ -146,10 +142,21 @@ pub(super) fn prepare(job: &Job, url: DatabaseUrl, backup: &Path) -> Result<Reco
 /// `apelora db restored`: takes the precautions after somebody else has restored the database.
 pub(super) fn record(args: DbRestoredArgs, environment: EnvVars) -> Result<(), CommandError> {
     let cause = if args.after_failover { Cause::Failover } else { Cause::Restore };
-    super::execute(args.database, environment, async |config, format| {
-        let (text, json) = record_in_place(config, cause).await?.text_and_json();
-        print(format, &format!("Recorded. {text}"), &json)
-    })
+    let installation = Installation::new(&environment);
+    let config::Loaded { config, account, .. } = args.database.config.load_with_account(environment)?;
+    logging::init(&config.log);
+    let (text, json) =
+        run_as(account.as_ref(), async || record_in_place(&config, cause).await)?.text_and_json();
+    print(args.database.output.format, &format!("Recorded. {text}"), &json)?;
+    confirm(&installation, &config)
+}
+
+/// Fails unless most hosts have the change, if the database is the replicated one.
+fn confirm(installation: &Installation, config: &DatabaseOptions) -> Result<(), CommandError> {
+    if Galera::is_at(installation, &config.database.database_url) {
+        confirmation::confirm_blocking(&Galera::required(installation)?)?;
+    }
+    Ok(())
 }
 
 async fn record_in_place(config: &DatabaseOptions, cause: Cause) -> Result<Recorded, CommandError> {

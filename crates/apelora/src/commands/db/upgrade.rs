@@ -13,7 +13,7 @@ use crate::commands::server::close_store;
 use crate::config::{DatabaseOptions, EnvVars, Installation, Loaded};
 use crate::local::files::Files;
 use crate::output::print;
-use crate::upgrade::dry_run;
+use crate::upgrade::{REMOVED_SETTINGS, dry_run};
 use crate::{logging, system};
 
 pub(super) fn run(args: DbArgs, environment: EnvVars) -> Result<(), CommandError> {
@@ -26,7 +26,7 @@ pub(super) fn run(args: DbArgs, environment: EnvVars) -> Result<(), CommandError
     let was_dry_run = settings.as_ref().is_some_and(dry_run::is_on);
     let (text, json) = run_as(account.as_ref(), async || upgrade(&config, was_dry_run).await)?;
     if let Some(files) = files {
-        files.change_settings(|settings| settings.unset(dry_run::NAME))?;
+        files.change_settings(|settings| REMOVED_SETTINGS.iter().for_each(|name| settings.unset(name)))?;
     }
     print(args.output.format, &text, &json)
 }

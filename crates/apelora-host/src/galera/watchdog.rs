@@ -1,12 +1,17 @@
-//! Finishes a start once the node is in a primary component. The watchdog calls this every few seconds.
+//! The watchdog's service. It kills a MariaDB that is stuck, and finishes each start once the node is synced.
+//!
+//! In Galera 26.4.23, a host that has just joined can send an incomplete state transfer. The receiver then leaves the
+//! cluster, but MariaDB keeps running.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use apelora_galera::{Backup, Fork, Node, Position, Record};
+use apelora_galera::watchdog::{Action, INTERVAL, Watchdog};
+use apelora_galera::{Backup, Fork, History, Node, Position, Record};
 use apelora_store::Store;
 
 use super::bootstrap::{audit, store_config};
+use super::data_directory::DataDirectory;
 use super::{Galera, SOCKET, create_public_directory, node, read_or_empty};
 use crate::command_error::CommandError;
 use crate::file_update::write_public_file;
@@ -14,19 +19,52 @@ use crate::local::files::at;
 use crate::local::upkeep::{NOTES, UNREPLICATED};
 use crate::system::single_thread_runtime;
 
-/// Ends the consent, audits a recovery, and keeps or deletes the start gate's backups.
-pub fn settle(galera: &Galera) -> Result<(), CommandError> {
-    let record = galera.record()?;
+/// Runs until the process is ended. `log` writes a line to the journal.
+pub fn run(galera: &Galera, log: &dyn Fn(&str)) -> Result<(), CommandError> {
+    let (data, mut watchdog, mut logged) = (DataDirectory::find()?, Watchdog::default(), None);
+    loop {
+        std::thread::sleep(INTERVAL);
+        let status = node::status().unwrap_or_default();
+        match watchdog.poll(&status, &data.grastate()?) {
+            Some(Action::Kill(reason)) => {
+                log(&format!("Killing MariaDB so that systemd restarts it: {reason}"));
+                node::kill();
+            }
+            Some(Action::Warn) => {
+                log(
+                    "MariaDB does not answer root's queries, so it is not being watched. See `apelora-galera status`.",
+                );
+            }
+            None => {}
+        }
+        if status.state() == "Synced" {
+            let error = settle(galera, &data, status.size()).err().map(|error| error.to_string());
+            if let Some(error) = error.as_ref().filter(|_| error != logged) {
+                log(&format!("The start cannot be finished, and that is retried: {error}"));
+            }
+            logged = error;
+        }
+    }
+}
+
+/// Ends the consent, audits a recovery, and keeps or deletes the start gate's backups. The component has `size` nodes.
+fn settle(galera: &Galera, data: &DataDirectory, size: usize) -> Result<(), CommandError> {
+    let record = galera.update(|record| {
+        record.has_had_peer |= size > 1;
+        record.clone()
+    })?;
     if !record.is_settled
-        && let Some(position) = end_consent(galera, &record)?
+        && let Some(position) = end_consent(galera, data, &record)?
     {
         let forks = single_thread_runtime()?.block_on(exchange_recoveries(&record))?;
         let mut history = record.history.clone();
         forks.into_iter().for_each(|fork| history.add(fork));
         let history = history.lineage(&position.cluster);
-        let (contained, extra): (Vec<&Backup>, _) =
-            record.backups.iter().partition(|backup| history.contains(&position, &backup.position));
-        list_unreplicated(galera, &extra)?;
+        let backups_that = |test: fn(&History, &Position, &Position) -> bool| {
+            Vec::from_iter(record.backups.iter().filter(|backup| test(&history, &position, &backup.position)))
+        };
+        let contained = backups_that(History::contains);
+        list_unreplicated(galera, &backups_that(History::may_have_lost))?;
         galera.update(|now| {
             if now.starts == record.starts && now.hold.is_none() {
                 (now.history, now.unaudited, now.is_settled) = (history, None, true);
@@ -39,19 +77,16 @@ pub fn settle(galera: &Galera) -> Result<(), CommandError> {
     list_unreplicated(galera, &[])
 }
 
-/// Records that a clean stop begins. systemd calls this before it signals MariaDB.
-pub fn before_stop(galera: &Galera) -> Result<(), CommandError> {
-    let record = galera.update(|record| {
-        record.is_leaving = true;
-        record.clone()
-    })?;
-    // A node that is the last to leave must be able to start alone, even if the watchdog has not seen it join.
-    if record.is_settled { Ok(()) } else { end_consent(galera, &record).map(drop) }
-}
-
 /// Returns the node's position if it is serving. `record` was read before this call, so it names the same start.
-fn end_consent(galera: &Galera, record: &Record) -> Result<Option<Position>, CommandError> {
+pub(super) fn end_consent(
+    galera: &Galera,
+    data: &DataDirectory,
+    record: &Record,
+) -> Result<Option<Position>, CommandError> {
     let Some(Node::Serving(position)) = node::query_node() else { return Ok(None) };
+    if record.is_joining {
+        data.flush()?;
+    }
     galera.update(|now| {
         let is_same_start = now.starts == record.starts && now.hold.is_none();
         (is_same_start && now.consent == record.consent && now.has_withdrawn == record.has_withdrawn).then(
@@ -72,7 +107,8 @@ async fn exchange_recoveries(record: &Record) -> Result<Vec<Fork>, CommandError>
     let recoveries = store.database_recoveries().await?;
     store.close().await;
     let forks = recoveries.into_iter().rev().filter_map(|it| {
-        Some(Fork { from: Position { cluster: it.old_cluster, seqno: it.old_seqno }, to: it.new_cluster? })
+        let from = Position { cluster: it.old_cluster, seqno: it.old_seqno };
+        Some(Fork { from, to: it.new_cluster?, is_automatic: !it.is_manual })
     });
     Ok(forks.collect())
 }
