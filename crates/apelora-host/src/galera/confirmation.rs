@@ -45,7 +45,7 @@ pub(crate) fn listen(files: &Files) -> Result<UnixListener, CommandError> {
     bind().map_err(at(&path))
 }
 
-/// Like [`confirm`], for a command that has changed the database without a server.
+/// Succeeds once every earlier commit may be acknowledged. It is for a command that has changed the database itself.
 pub fn confirm_blocking(galera: &Galera) -> Result<(), CommandError> {
     let peers = Peers::of(galera)?;
     single_thread_runtime()?.block_on(confirm(galera, peers.as_ref()))
