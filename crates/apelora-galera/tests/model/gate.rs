@@ -1,4 +1,4 @@
-//! The start gate and the watchdog, as in `galera/gate.rs`, `bootstrap.rs` and `joined.rs` of `apelora-host`.
+//! The start gate and the watchdog, as in `galera/gate.rs`, `bootstrap.rs` and `watchdog.rs` of `apelora-host`.
 
 use apelora_galera::{Admission, Backup, Discard, Hold, PEER_WAIT, Record, admit, start};
 

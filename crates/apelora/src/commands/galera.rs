@@ -78,8 +78,7 @@ fn recover(galera: &Galera, lost: &[IpAddr], is_confirmed: bool) -> Result<(), C
     };
     let host = manual::order(galera, lost.iter().copied().collect(), &confirm, &print_message)?;
     print_line(&format!(
-        "The database works on {}. The other remaining hosts are joining it; `apelora-galera status` shows when they have.",
-        host
+        "The database works on {host}. The other remaining hosts are joining it; `apelora-galera status` shows when they have."
     ))?;
     if lost.is_empty() {
         return Ok(());
