@@ -22,6 +22,7 @@ async fn change_is_acknowledged_only_after_its_confirmation() {
     });
     let lab = Lab::configured(|config| config.confirmation_socket = Some(socket)).await;
     let worker = FakeWorker::start(&lab.store).await;
+    worker.fail_members(&["s1"]).await;
     worker.publish(&report(&[("s1", "Online")])).await;
     for node in ["a", "b"] {
         lab.node(node).await;
