@@ -49,7 +49,16 @@ pub(crate) async fn confirm(State(app): State<Arc<App>>, request: Request, next:
     let Some(socket) = socket else { return next.run(request).await };
     let began = Instant::now();
     let mut response = next.run(request).await;
-    let Some(HandlerOutcome(Ok(success))) = response.extensions_mut().get_mut() else { return response };
+    let success = match response.extensions_mut().get_mut() {
+        Some(HandlerOutcome(Ok(success))) => success,
+        Some(HandlerOutcome(Err(ApiError::Resource(refusal)))) if refusal.may_be_repeat => {
+            return match timeout_at(began + WRITE_TIMEOUT, confirmation(socket)).await {
+                Ok(()) => response,
+                Err(_) => unconfirmed_finding(&refusal.text).into_response(),
+            };
+        }
+        _ => return response,
+    };
     let deadline = match success.unconfirmed {
         Unconfirmed::Fails => began + WRITE_TIMEOUT,
         // A conditional lock has waited for the leader's next pass.
@@ -67,12 +76,22 @@ pub(crate) async fn confirm(State(app): State<Arc<App>>, request: Request, next:
     response
 }
 
-/// Fails unless the stored holds are confirmed. Call it before answering that one exists: clients take that for success.
+/// Fails unless the stored holds are confirmed. Call it before reporting that a requested hold exists already.
 pub(crate) async fn confirm_existing(app: &App) -> Result<(), ApiError> {
     let Some(socket) = &app.confirmation_socket else { return Ok(()) };
     timeout(WRITE_TIMEOUT, confirmation(socket))
         .await
-        .map_err(|_| ApiError::resource(StatusCode::SERVICE_UNAVAILABLE, UNKNOWN))
+        .map_err(|_| unconfirmed_finding("The hold exists already"))
+}
+
+/// The answer to a request that has changed nothing, because of a `finding` that may rest on an unconfirmed change.
+fn unconfirmed_finding(finding: &str) -> ApiError {
+    let text = format!(
+        "{}. This request changed nothing, but the database did not confirm that state, so a server failure could undo \
+         it. Repeat the request when `apelora host list` shows most agents",
+        finding.trim_end_matches('.')
+    );
+    ApiError::resource(StatusCode::SERVICE_UNAVAILABLE, text)
 }
 
 /// Completes once the agent has sent a byte, which confirms every commit from before the connection.

@@ -62,6 +62,8 @@ pub(crate) struct Refusal {
     pub(crate) retry_after: Option<u16>,
     /// Whether the response has [`GATE_HEADER`].
     pub(crate) is_by_gate: bool,
+    /// Whether clients may take it for success, because an earlier request has made the change.
+    pub(crate) may_be_repeat: bool,
     /// What the audit trail gets, if a hold has caused the error and the error reaches the caller.
     pub(crate) trace: Option<Box<RefusedRequest>>,
 }
@@ -71,7 +73,15 @@ const NOT_IN_VERSION: &str = "Request not acceptable.";
 
 impl Refusal {
     fn new(status: StatusCode, text: String) -> Self {
-        Self { status, text, page_text: None, retry_after: None, is_by_gate: false, trace: None }
+        Self {
+            status,
+            text,
+            page_text: None,
+            retry_after: None,
+            is_by_gate: false,
+            may_be_repeat: false,
+            trace: None,
+        }
     }
 }
 
@@ -224,6 +234,7 @@ impl From<Denial> for ApiError {
             Denial::NoSuchEntry(_) => StatusCode::NOT_FOUND,
             Denial::Duplicate { .. } => StatusCode::CONFLICT,
         };
-        Self::resource(status, denial.to_string())
+        let may_be_repeat = matches!(denial, Denial::NoSuchEntry(_) | Denial::Duplicate { .. });
+        Self::Resource(Refusal { may_be_repeat, ..Refusal::new(status, denial.to_string()) })
     }
 }

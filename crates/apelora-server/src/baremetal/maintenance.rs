@@ -12,7 +12,7 @@ use super::routed_request::RoutedRequest;
 use crate::Microversion;
 use crate::app::{NodeEntries, RedactedEntry};
 use crate::args::{self, Args};
-use crate::durability::{Unconfirmed, confirm_existing};
+use crate::durability::Unconfirmed;
 use crate::error::ApiError;
 use crate::maintenance_version::{HEADER_1_1, TypedVersion};
 use crate::response::{Success, json_text};
@@ -63,11 +63,7 @@ pub(super) async fn show(call: &RoutedRequest<'_>) -> Result<Success, ApiError> 
 pub(super) async fn add(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
     call.request.query().deny_unknown(&[])?;
     let operation = Operation::Add(parse_new_entry(call.request.json()?, TypedVersion::of(call.request)?)?);
-    let added = call.app.add_entry(call.cx, call.ident()?, &operation).await;
-    if matches!(&added, Err(ApiError::Resource(refusal)) if refusal.status == StatusCode::CONFLICT) {
-        confirm_existing(call.app).await?;
-    }
-    let (node_entries, is_new) = added?;
+    let (node_entries, is_new) = call.app.add_entry(call.cx, call.ident()?, &operation).await?;
     let is_lock = node_entries.entries.iter().any(|it| it.entry.locks_power() && !it.planned);
     let (location, body) = render_single_entry(call, node_entries)?;
     let success = if is_new { Success::created(location, body) } else { Success::json(body) };
