@@ -95,11 +95,11 @@ impl DataDirectory {
         Some(self.path.join("apelora/db.opt").metadata().ok()?.mtime().to_string())
     }
 
-    /// Flushes the file system. A full state transfer does not, so a power cut could leave its files empty.
+    /// Flushes all files. A full state transfer does not, so a power cut could leave them empty.
+    ///
+    /// Flushing the whole file system would also wait for the instances that write to it.
     pub(super) fn flush(&self) -> Result<(), CommandError> {
-        File::open(&self.path)
-            .and_then(|directory| Ok(rustix::fs::syncfs(directory)?))
-            .map_err(at(&self.path))
+        sync_tree(&self.path).map_err(at(&self.path))
     }
 
     /// Durably puts back a saved view.
@@ -155,6 +155,19 @@ impl DataDirectory {
     }
 }
 
-fn sync(directory: &Path) -> std::io::Result<()> {
-    File::open(directory)?.sync_all()
+/// Skips what MariaDB deletes meanwhile.
+fn sync_tree(directory: &Path) -> std::io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        match optional(entry.file_type())? {
+            Some(kind) if kind.is_dir() => optional(sync_tree(&entry.path()))?,
+            Some(kind) if kind.is_file() => optional(sync(&entry.path()))?,
+            _ => None,
+        };
+    }
+    sync(directory)
+}
+
+fn sync(path: &Path) -> std::io::Result<()> {
+    File::open(path)?.sync_all()
 }
