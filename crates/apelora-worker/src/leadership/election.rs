@@ -27,7 +27,8 @@ use crate::notice::{Notice, StepDownReason};
 const CAMPAIGN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long after the expiry of the leader lease a worker asks for it, so that the database's clock has passed it too.
 const EXPIRY_SLACK: Duration = Duration::from_millis(50);
-/// The pause between two reads of [`watch_renewals`], and so the most by which a takeover is late.
+/// The pause between two reads of [`watch_renewals`], by which a takeover can be late. A read that Galera holds up during
+/// a change of membership adds to that.
 const RENEWAL_POLL: Duration = Duration::from_millis(200);
 /// The pause after an attempt that has failed although the leader lease is free.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(500);
