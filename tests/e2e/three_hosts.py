@@ -75,9 +75,11 @@ class Lab:
 
     def sql(self, host, statement):
         """Runs a statement on the host's own copy of the data, even without a majority. Returns the rows."""
+        # TLS is off because loading the system's certificates takes 30 ms of processor time for each connection.
         try:
             with pymysql.connect(unix_socket=str(self.files(host) / 'run/mysqld/mysqld.sock'), user='root', database='apelora',
-                                 init_command='SET SESSION wsrep_sync_wait = 0', autocommit=True, read_timeout=20) as database:
+                                 init_command='SET SESSION wsrep_sync_wait = 0', autocommit=True, read_timeout=20,
+                                 ssl_disabled=True) as database:
                 cursor = database.cursor()
                 cursor.execute(statement)
                 return list(cursor.fetchall())
