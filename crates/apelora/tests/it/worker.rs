@@ -81,13 +81,12 @@ fn a_schema_that_is_not_known_is_refused() {
 
 /// Counts the leader leases that were not released.
 ///
-/// A lease counts as not released if it expires 30 s or more after its last renewal. The database stores
-/// times in microseconds.
+/// A release sets the time of the last renewal to zero.
 fn unreleased_leases(database: &Path) -> i64 {
     let url = format!("sqlite://{}", database.display());
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         let mut conn = SqliteConnection::connect(&url).await.unwrap();
-        let kept = "SELECT COUNT(*) FROM apelora_leader_lease WHERE expires_at - renewed_at >= 30000000";
+        let kept = "SELECT COUNT(*) FROM apelora_leader_lease WHERE renewed_at <> 0";
         let kept: i64 = sqlx::query_scalar(kept).fetch_one(&mut conn).await.unwrap();
         conn.close().await.unwrap();
         kept
