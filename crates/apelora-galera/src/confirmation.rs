@@ -4,8 +4,8 @@ use crate::{Node, Position, Report};
 
 /// Whether a majority of the primary component, and at least two hosts, have every commit up to `position` on disk.
 ///
-/// Galera answers a COMMIT once all nodes have received it in memory. A node's reported position passes it only after
-/// InnoDB has flushed it. Two hosts are needed because an automatic recovery may leave one out, and a majority because
+/// Galera answers a COMMIT once all nodes have received it in memory. An agent flushes InnoDB's log before
+/// it reports a position. Two hosts are needed because an automatic recovery may leave one out, and a majority because
 /// Galera resumes by itself from a smaller component.
 pub fn is_confirmed<'a>(
     position: &Position,

@@ -10,6 +10,8 @@ import itertools
 import json
 import re
 import shutil
+import socket
+import struct
 import subprocess
 import threading
 import time
@@ -90,6 +92,12 @@ class OutageLab(Lab):
         """Stops MariaDB without its unit, so that Galera leaves cleanly and deletes the saved view."""
         self.on(host, "systemctl", "kill", "--signal=TERM", "mariadb")
         poll(lambda: self.on(host, "systemctl", "show", "ActiveState", "mariadb") == "inactive\n", 60, "it has ended")
+
+    def server_pid(self, host):
+        """MariaDB's process id on this machine."""
+        with socket.socket(socket.AF_UNIX) as connection:
+            connection.connect(str(self.files(host) / "run/mysqld/mysqld.sock"))
+            return struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[0]
 
     def isolate(self, host):
         self.run("cut", host)

@@ -2,8 +2,10 @@
 
 import concurrent.futures
 import contextlib
+import os
 import random
 import re
+import signal
 import threading
 import time
 
@@ -137,7 +139,7 @@ def the_last_host_of_a_shutdown_stays_dead(lab):
     began = time.monotonic()
     assert diagnosed(lab, 1, "recovered automatically without it")["is_automatic"]
     assert f"No action required yet. h3 ({lab.address(3)}) is unreachable." in lab.on(1, "apelora", "status", code=3)
-    assert "Unreachable:" not in lab.on(2, "apelora-galera", "status", code=1)
+    assert "No database answers on" not in lab.on(2, "apelora-galera", "status", code=1)
     wait_until_works(lab, [1, 2])
     print(f"# the database works {time.monotonic() - began:.0f} s after the second host's boot")
     notified(lab, "No confirmed change was lost", since)
@@ -151,10 +153,13 @@ def a_change_needs_a_second_host(lab):
     answer = lab.api(1)("POST", "/v1/nodes", {"driver": "fake-hardware", "name": "unconfirmed"})
     assert answer.status == 503 and "The outcome is unknown" in answer.text, answer
     lab.api(2).must(200, "GET", "/v1/nodes/unconfirmed")
+    # A release that finds nothing may repeat an unconfirmed one.
+    assert "did not confirm" in lab.on(1, "apelora", "hold", "release", "unconfirmed", code=1)
     assert "warning: The change is in effect" in lab.on(1, "apelora", "disable", "--reason", "test")
     for host in 2, 3:
         lab.on(host, "systemctl", "start", "apelora-agent")
     assert "warning" not in lab.on(1, "apelora", "disable", "--reason", "test")
+    lab.on(1, "apelora", "hold", "release", "unconfirmed")
 
 
 def a_peer_confirms_only_what_it_has_flushed(lab):
@@ -169,6 +174,19 @@ def a_peer_confirms_only_what_it_has_flushed(lab):
     assert "(DELAYED)" in (lab.files(2) / "tmp/flushes").read_text()
     acknowledged_write(lab, 1)
     finish(lab)
+
+
+def the_acknowledging_host_has_flushed_the_commit(lab):
+    """No later write flushes it. The setting is that of a MariaDB that has run since version 0.4.0."""
+    with lab.writer.pausing(600):
+        for host in 2 * lab.hosts:
+            lab.sql(host, "SET GLOBAL innodb_flush_log_at_trx_commit = 1")
+            pid, before = lab.server_pid(host), int(lab.status(host)["last_committed"])
+            acknowledged_write(lab, host)
+            os.kill(pid, signal.SIGKILL)
+            finish(lab)
+            recovered = re.findall(r"WSREP: Recovered position \S+:(\d+)", lab.service_log(host, "mariadb"))
+            assert int(recovered[-1]) > before, f"h{host} has rolled back an acknowledged write"
 
 
 def the_last_host_to_leave_is_missing_and_one_command_recovers(lab):
@@ -307,6 +325,8 @@ LONG = [
     a_host_that_was_only_cut_off_saves_its_data,
     a_host_of_a_different_recovery_is_not_overwritten,
     the_last_host_looks_for_a_cluster_if_there_are_no_agents,
+    # The writer stays paused afterwards.
+    the_acknowledging_host_has_flushed_the_commit,
 ]
 
 

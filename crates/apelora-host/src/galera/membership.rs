@@ -218,8 +218,11 @@ fn configure(
     systemctl(&["daemon-reload"])
 }
 
-/// Writes the drop-in of MariaDB's unit. The package does so at each upgrade.
+/// Writes the drop-in of MariaDB's unit, and corrects the settings of 0.4.0. The package does so at each upgrade.
 pub fn write_unit(installation: &Installation) -> Result<(), CommandError> {
+    update_file::<CommandError>(&installation.root().join(GALERA_CONFIG), |text| {
+        Ok(text.replace("innodb_flush_log_at_trx_commit = 1\n", "innodb_flush_log_at_trx_commit = 3\n"))
+    })?;
     let path = installation.root().join(DROP_IN);
     create_public_directory(path.parent().unwrap_or(&path))
         .and_then(|()| write_public_file(&path, include_bytes!("../../../../packaging/galera/mariadb.conf")))

@@ -21,6 +21,8 @@ pub(super) const CHANGE_LOCK: &str = "run/apelora-galera.lock";
 pub(super) const ORDER: &str = "order.json";
 const STATUS_QUERY: &str = "SHOW GLOBAL STATUS LIKE 'wsrep%'; SHOW GLOBAL STATUS LIKE 'Innodb_lsn_current'; \
                             SHOW GLOBAL VARIABLES LIKE 'wsrep_cluster_address'";
+/// Galera's position advances before InnoDB flushes the commit, and a crash rolls back a transaction that is only prepared.
+const FLUSH_LOG: &str = "FLUSH LOCAL ENGINE LOGS";
 /// The time limit of a query for the status. It is shorter than that of a peer's request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 /// The programs that must not lose their MariaDB, by the names that the kernel shows.
@@ -109,9 +111,13 @@ impl Galera {
         let record = self.record()?;
         let mut node = query_node().unwrap_or_else(unit_state);
         let Installed { directory, series } = Installed::read(matches!(node, Node::Serving(_)))?;
-        // The position confirms changes, so the data must be on disk. The watchdog flushes them when it ends the join.
-        if record.is_joining && matches!(node, Node::Serving(_)) {
-            directory.flush()?;
+        // The position confirms changes, so the data must be on disk. The watchdog flushes the files when it ends the join.
+        if matches!(node, Node::Serving(_)) {
+            if administer(Path::new(SOCKET), FLUSH_LOG, STATUS_TIMEOUT).is_err() {
+                node = Node::Busy("MariaDB cannot flush its log".to_owned());
+            } else if record.is_joining {
+                directory.flush()?;
+            }
         }
         if node == Node::Down
             && let Some(reason) = self.busy_reason(is_in_setup)
