@@ -130,7 +130,14 @@ impl Gate<'_> {
 
     /// Prepares an ordinary start. Returns `None` if the agent has requested a hold meanwhile.
     fn admit(&self) -> Result<Option<Start>, CommandError> {
-        let (data, view) = (self.data.measure()?, self.data.view()?);
+        let data = self.data.measure().map_err(|error| {
+            (self.log)(&error.to_string());
+            CommandError::escaped(
+                "its data cannot be read. `journalctl -u mariadb` says why, and /usr/share/doc/apelora/three-servers.md \
+                 says how to replace damaged data",
+            )
+        })?;
+        let view = self.data.view()?;
         let position = data.as_ref().map(|data| &data.position);
         let start::Start { forget_view, alone_from } = self.decide_start()?;
         let has_looked = self.galera.record()?.has_found_no_cluster(data.as_ref(), view.as_ref());

@@ -69,7 +69,7 @@ fn explain(galera: &Galera, has_quorum: bool) -> Result<Vec<String>, CommandErro
     let absent: Vec<_> =
         galera.other_hosts().into_iter().filter(|host| !running.contains(host)).map(name).collect();
     let lines = [
-        (!absent.is_empty()).then(|| format!("Unreachable: {}", absent.join(", "))),
+        (!absent.is_empty()).then(|| format!("No database answers on {}.", absent.join(", "))),
         survey.and_then(|survey| survey.rival()).map(|host| format!("{}.", describe_rival(&name(host)))),
         galera.record()?.problem.map(|problem| format!("MariaDB cannot start on this host: {problem}.")),
         (!has_quorum).then(|| {

@@ -424,14 +424,22 @@ async fn try_server<T>(
     tokio::time::timeout(config.acquire_timeout, attempt)
         .await
         .map_err(|_| config.unreachable(hint(), format!("no answer within {:?}", config.acquire_timeout)))?
-        .map_err(|error| config.unreachable(tls_hint(config, &error).unwrap_or_else(hint), error))
+        .map_err(|error| config.unreachable(specific_hint(config, &error).unwrap_or_else(hint), error))
 }
 
-/// Says what to check if the server's certificate was refused, or a file that the URL names cannot be read.
-fn tls_hint(config: &StoreConfig, error: &sqlx::Error) -> Option<String> {
+/// Whether a new connection has met a Galera node that is not ready, or whose causal read has timed out.
+fn lacks_quorum(error: &(dyn sqlx::error::DatabaseError + 'static)) -> bool {
+    error
+        .try_downcast_ref::<sqlx::mysql::MySqlDatabaseError>()
+        .is_some_and(|it| matches!(it.number(), 1047 | 1205))
+}
+
+/// Says what to check without quorum, if the server's certificate was refused, or a file in the URL cannot be read.
+fn specific_hint(config: &StoreConfig, error: &sqlx::Error) -> Option<String> {
     use std::io::ErrorKind::{InvalidData, NotFound, PermissionDenied};
     let names_file = ["ssl-ca=", "ssl-cert="].iter().any(|name| config.url.expose().contains(name));
     let hint = match error {
+        sqlx::Error::Database(cause) if lacks_quorum(&**cause) => "check that its Galera cluster has quorum",
         sqlx::Error::Io(cause) if names_file && matches!(cause.kind(), NotFound | PermissionDenied) => {
             "check that this user can read the certificate files that the URL names, on this host or in this container"
         }
