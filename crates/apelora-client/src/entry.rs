@@ -9,7 +9,7 @@ use apelora_http::Method;
 use serde_json::json;
 
 use crate::client::{ApiCall, Page, Query, node_path, segment};
-use crate::{Client, ClientError};
+use crate::{Client, ClientError, Refusal};
 
 /// The feature name used in the error message when the server has no typed entries.
 const ENTRIES: &str = "a list of typed maintenance entries";
@@ -58,6 +58,16 @@ impl Client {
             query.push(name, value);
         }
         self.pages::<NodeEntryPage>("/apelora/v1/maintenance", &query).await
+    }
+
+    /// Fails if a replicated database cannot confirm the stored entries. A release that finds none may be a repeat.
+    pub async fn confirm_entries(&self) -> Result<(), ClientError> {
+        let call = ApiCall::new(Method::Get, "/apelora/v1/maintenance?limit=1&confirmed=true".to_owned());
+        match self.call(&call).await {
+            // The policy may forbid the list.
+            Ok(_) | Err(ClientError::Refused(Refusal { status: 403, .. })) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Creates `entry` on `node`, or plans it if it is a window that starts later.

@@ -27,7 +27,7 @@ const AGE_MAX: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 const UNKNOWN: &str = "The database did not confirm the change. The outcome is unknown: the change was made, but too few hosts \
-                       report it on disk, so a server failure could undo it. Repeat it when `apelora host list` shows most agents";
+                       report it on disk, so a server failure could undo it. Any later change that succeeds confirms it. `apelora host list` shows whether the agents run";
 const WARNING: &str = "The change is in effect, but too few database hosts have confirmed it, so a server failure could \
                        undo it. Check it again after any outage. `apelora host list` shows the hosts' agents.";
 
@@ -76,19 +76,17 @@ pub(crate) async fn confirm(State(app): State<Arc<App>>, request: Request, next:
     response
 }
 
-/// Fails unless the stored holds are confirmed. Call it before reporting that a requested hold exists already.
-pub(crate) async fn confirm_existing(app: &App) -> Result<(), ApiError> {
+/// Fails unless the stored holds are confirmed. Call it before reporting a `finding` that makes a change needless.
+pub(crate) async fn confirm_existing(app: &App, finding: &str) -> Result<(), ApiError> {
     let Some(socket) = &app.confirmation_socket else { return Ok(()) };
-    timeout(WRITE_TIMEOUT, confirmation(socket))
-        .await
-        .map_err(|_| unconfirmed_finding("The hold exists already"))
+    timeout(WRITE_TIMEOUT, confirmation(socket)).await.map_err(|_| unconfirmed_finding(finding))
 }
 
 /// The answer to a request that has changed nothing, because of a `finding` that may rest on an unconfirmed change.
 fn unconfirmed_finding(finding: &str) -> ApiError {
     let text = format!(
         "{}. This request changed nothing, but the database did not confirm that state, so a server failure could undo \
-         it. Repeat the request when `apelora host list` shows most agents",
+         it. Repeat the request when most agents run, as `apelora host list` shows",
         finding.trim_end_matches('.')
     );
     ApiError::resource(StatusCode::SERVICE_UNAVAILABLE, text)

@@ -575,11 +575,15 @@ class RemoveMaintenance(ChangeMaintenance):
 
     def failure(self, results: Iterable[str], args: argparse.Namespace) -> str | None:
         """Say so if a reference or a reason has never matched on any node. Free nodes are as they should be."""
-        if args.all or not self.is_held or set(results) != {UNCHANGED}:
+        if args.all or set(results) - {UNCHANGED}:
             return None
         api = _api(self.app)
         try:
-            has_ended = any(earlier.has_ended(api, node, args.ref, args.reason, args.type) for node in self.selected)
+            if not args.dry_run:
+                NodeMaintenanceEntry.confirm_all(api)
+            has_ended = not self.is_held or any(
+                earlier.has_ended(api, node, args.ref, args.reason, args.type) for node in self.selected
+            )
         except sdk_errors.HttpException as why:
             return failures.message(why)
         return None if has_ended else _no_match(args)

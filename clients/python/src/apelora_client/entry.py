@@ -121,6 +121,15 @@ class NodeMaintenanceEntry(resource.Resource):
             query["marker"] = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(page["next"]).query))["marker"]
 
     @classmethod
+    def confirm_all(cls, session: adapter.Adapter) -> None:
+        """Fail if a replicated database cannot confirm the entries. A release that finds none may be a repeat."""
+        query = {"limit": "1", "confirmed": "true"}
+        response = cls._get_session(session).get(ALL_NODES, params=query, headers={"Accept": "application/json"})
+        # The policy may forbid the list.
+        if response.status_code != 403:
+            exceptions.raise_from_response(response)
+
+    @classmethod
     def move(
         cls,
         session: adapter.Adapter,

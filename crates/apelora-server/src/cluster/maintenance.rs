@@ -8,7 +8,7 @@ use apelora_store::EntryNode;
 use axum::extract::Path;
 use http::{Method, StatusCode};
 
-use super::extractors::{AllowedRequest, Json};
+use super::extractors::AllowedRequest;
 use super::routes::ALL_ENTRIES;
 use crate::Microversion;
 use crate::app::{App, EntrySelection, RequestContext, VisibleEntry};
@@ -16,12 +16,15 @@ use crate::args::{Args, PAGE_MAX};
 use crate::authorise::VisibleNodes;
 use crate::baremetal::entry_to_response;
 use crate::baremetal_route::Ident;
+use crate::durability::confirm_existing;
 use crate::error::ApiError;
 use crate::maintenance_version::TypedVersion;
 use crate::request::AuthenticatedRequest;
-use crate::response::Success;
+use crate::response::{Success, json_text};
 
 const ENTRIES: &str = "/apelora/v1/maintenance";
+
+const NO_QUORUM: &str = "The database on this host has no quorum, so these holds may be outdated.";
 
 /// Lists the active maintenance entries of all nodes that the caller may see.
 #[utoipa::path(
@@ -38,13 +41,23 @@ const ENTRIES: &str = "/apelora/v1/maintenance";
         ("text" = Option<String>, Query, description = "Only entries whose reason, reference or node name contains this text, in any letter case"),
         ("before" = Option<String>, Query, description = "Only entries asserted before this time: ISO 8601 with a zone"),
         ("since" = Option<String>, Query, description = "Only entries asserted at or after this time: ISO 8601 with a zone"),
+        ("confirmed" = Option<String>, Query, description = "`true`: a 503 unless most hosts of the replicated database have these entries, and their releases, on disk"),
         ("limit" = Option<String>, Query, description = "Entries on a page, 1 to 1000"),
         ("marker" = Option<String>, Query, description = "The uuid of the last entry of the page before"),
     ),
     responses((status = 200, description = "A page of entries", body = NodeEntryPage))
 )]
-pub(super) async fn list(call: AllowedRequest) -> Result<Json<NodeEntryPage>, ApiError> {
-    read_page(&call.app, &call, call.access.visible_nodes.clone(), None, PAGE_MAX).await.map(Json)
+pub(super) async fn list(call: AllowedRequest) -> Result<Success, ApiError> {
+    let page = read_page(&call.app, &call, call.access.visible_nodes.clone(), None, PAGE_MAX).await?;
+    if call.request.query().bool("confirmed")? == Some(true) {
+        if !call.app.has_majority() {
+            return Err(ApiError::resource(StatusCode::SERVICE_UNAVAILABLE, NO_QUORUM));
+        }
+        confirm_existing(&call.app, "The holds were read").await?;
+    }
+    let mut success = Success::json(json_text(&page)?);
+    success.warning = (!call.app.has_majority()).then_some(NO_QUORUM);
+    Ok(success)
 }
 
 /// Answers like [`list`] for the user of a web page, but with up to `limit` entries and without the detour through JSON.
@@ -73,6 +86,7 @@ async fn read_page(
 ) -> Result<NodeEntryPage, ApiError> {
     let args = call.request.query();
     args.deny_unknown(&[
+        "confirmed",
         "limit",
         "marker",
         "stale",

@@ -91,7 +91,7 @@ async fn add_unless_present(page: &PageRequest, node: &str, form: &Form) -> Resu
     let mut hold = apelora_pages::new_hold(form, &viewer);
     match Clash::find(&viewer, &hold, &entries) {
         Some(clash) if clash.is_same => {
-            return confirm_existing(&page.pages.app)
+            return confirm_existing(&page.pages.app, "The hold exists already")
                 .await
                 .map(|()| Outcome::Present)
                 .map_err(Failure::of_change);

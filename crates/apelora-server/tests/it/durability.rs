@@ -30,22 +30,27 @@ async fn change_is_acknowledged_only_after_its_confirmation() {
     lab.entry("a", "operator_hold", "made").await;
     let release = || lab.call("DELETE", "/v1/nodes/a/maintenance/6c2e3f0a-5d1b-4c7e-9a42-0b8f1d3e5a77", None);
     release().await.expect(404);
+    let list = || lab.call("GET", "/apelora/v1/maintenance?confirmed=true", None);
+    list().await.expect(200);
     agent.abort();
 
     let add = |node: &'static str, kind: &'static str| {
         let (lab, body) = (&lab, json!({"type": kind, "reason": "made"}));
         async move { lab.call("POST", &format!("/v1/nodes/{node}/maintenance"), Some(body)).await }
     };
-    let (new, repeated, released, enabled, lock, disabled, page) = tokio::join!(
+    let (new, repeated, released, listed, enabled, lock, disabled, page) = tokio::join!(
         add("b", "operator_hold"),
         add("a", "operator_hold"),
         release(),
+        list(),
         lab.call("POST", "/apelora/v1/enable", Some(json!({}))),
         add("b", "power_lock"),
         lab.call("POST", "/apelora/v1/disable", Some(json!({}))),
         send(&lab, "/ui/settings", &[("action", "disable"), ("reason", "work")]),
     );
-    for (unchanged, finding) in [(repeated, "already exists"), (released, "could not be found")] {
+    for (unchanged, finding) in
+        [(repeated, "already exists"), (released, "could not be found"), (listed, "were read")]
+    {
         let body = unchanged.expect(503).body;
         assert!(body.contains(finding) && body.contains("This request changed nothing"), "{body}");
     }

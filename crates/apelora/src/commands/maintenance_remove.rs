@@ -151,6 +151,9 @@ fn release(
         release.apply(&client, node).await
     })?;
     maintenance_bulk::exit(&results)?;
+    if !dry_run && results.iter().all(|node| node.result == NodeOutcome::Unchanged) {
+        api_client::block_on(client.confirm_entries())?;
+    }
     if results.iter().any(|node| node.result != NodeOutcome::Unchanged) {
         return Ok(());
     }
@@ -212,6 +215,7 @@ fn release_again(
     reference: &str,
 ) -> Result<(), CommandError> {
     if api_client::block_on(matching.has_ended(client, None))? {
+        api_client::block_on(client.confirm_entries())?;
         return print(format, ALREADY_RELEASED, &json!([]));
     }
     let hint = similar_references(client, reference)?;
