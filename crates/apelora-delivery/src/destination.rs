@@ -46,6 +46,21 @@ pub struct Attempt<'a> {
     pub deadline: Instant,
 }
 
+/// The result of a successful attempt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Accepted {
+    /// The status of the receiver's answer, such as `HTTP 200`.
+    pub answer: String,
+    /// Whether that was the message's last request. Otherwise count it in [`Message::requests_done`], and go on.
+    pub is_complete: bool,
+}
+
+impl Accepted {
+    pub(crate) const fn whole(answer: String) -> Self {
+        Self { answer, is_complete: true }
+    }
+}
+
 /// A target whose settings are valid.
 pub struct Destination {
     host: String,
@@ -113,16 +128,18 @@ impl Destination {
         }
     }
 
-    /// Makes one attempt. Returns the status of the receiver's answer, such as `HTTP 200`.
+    /// Makes one attempt, which is one request. A target that throttles would otherwise never get the later ones.
     ///
     /// # Errors
     /// Fails if the receiver did not accept the message in time. It may have arrived all the same.
-    pub fn send<'a>(&'a self, attempt: Attempt<'a>) -> BoxFuture<'a, Result<String, Failure>> {
+    pub fn send<'a>(&'a self, attempt: Attempt<'a>) -> BoxFuture<'a, Result<Accepted, Failure>> {
         Box::pin(async move {
             match &self.transport {
                 Transport::Http(webhook) => webhook.send(attempt).await,
                 Transport::Mail(server) => {
-                    within(attempt.deadline.duration_since(Instant::now()), server.send(attempt)).await
+                    within(attempt.deadline.duration_since(Instant::now()), server.send(attempt))
+                        .await
+                        .map(Accepted::whole)
                 }
             }
         })

@@ -14,5 +14,5 @@ mod smtp;
 mod text;
 mod webhook;
 
-pub use destination::{ATTEMPT_TIMEOUT, Attempt, Destination, InvalidTarget};
+pub use destination::{ATTEMPT_TIMEOUT, Accepted, Attempt, Destination, InvalidTarget};
 pub use pagerduty::PAGERDUTY_ADDRESS;

@@ -22,9 +22,10 @@ const DETAILS_MAX: usize = 16 << 10;
 /// Maximum length of the prefix, so that a `dedup_key` stays within 255 characters.
 const PREFIX_MAX: usize = 128;
 
-/// The alerts that the status maintains. They are separate, because a trigger of an open alert pages nobody.
-const URGENT: &str = "urgent";
-const AT_RISK: &str = "at-risk";
+/// The alerts that the status maintains. A trigger of an open alert pages nobody, so each urgency has its own, and a
+/// further problem takes the other one of the pair.
+const URGENT: [&str; 2] = ["urgent", "urgent-2"];
+const AT_RISK: [&str; 2] = ["at-risk", "at-risk-2"];
 /// The alert about a database outage, which all hosts share.
 const DATABASE: &str = "database";
 
@@ -64,16 +65,17 @@ impl PagerDuty {
             | Topic::AllClear
             | Topic::Reminder
             | Topic::TargetAdded => {
-                if !content.needs_person {
-                    return vec![self.resolve(URGENT), self.resolve(AT_RISK)];
-                }
-                let is_urgent = content.severity == Severity::Critical;
-                let alert = if is_urgent { URGENT } else { AT_RISK };
-                // Only a new alert pages an operator who has acknowledged the earlier one.
-                let mut events = Vec::from_iter(content.is_further_problem.then(|| self.resolve(alert)));
-                events.push(trigger(alert));
-                events.extend((!is_urgent).then(|| self.resolve(URGENT)));
-                events
+                let turn = usize::from(content.is_second_alert);
+                let used = 1 + usize::from(content.has_had_second_alert);
+                let (urgent, at_risk) = (&URGENT[..used], &AT_RISK[..used]);
+                let (open, affected) = match (content.needs_person, content.severity) {
+                    (false, _) => (None, [urgent, at_risk].concat()),
+                    (true, Severity::Critical) => (Some(URGENT[turn]), urgent.to_vec()),
+                    (true, _) => (Some(AT_RISK[turn]), [urgent, at_risk].concat()),
+                };
+                let closed = affected.into_iter().filter(|alert| Some(*alert) != open);
+                // The trigger comes first, so that an alert stays open whichever event fails.
+                open.map(trigger).into_iter().chain(closed.map(|alert| self.resolve(alert))).collect()
             }
             Topic::DatabaseUnavailable if content.needs_person => vec![trigger(DATABASE)],
             Topic::DatabaseAvailable => vec![self.resolve(DATABASE)],
@@ -155,21 +157,31 @@ mod tests {
     #[test]
     fn the_status_triggers_and_resolves_one_alert_for_each_urgency() {
         let emergency = call(Topic::VerdictChanged, Severity::Critical);
-        assert_eq!(actions(emergency.clone()), "trigger p/urgent");
-        assert_eq!(actions(call(Topic::Reminder, Severity::Critical)), "trigger p/urgent");
-        assert_eq!(
-            actions(Content { is_further_problem: true, ..emergency }),
-            "resolve p/urgent, trigger p/urgent"
-        );
-        assert_eq!(
-            actions(call(Topic::RecoveryFinished, Severity::Warning)),
-            "trigger p/at-risk, resolve p/urgent"
-        );
-        assert_eq!(
-            actions(Content { is_further_problem: true, ..call(Topic::VerdictChanged, Severity::Warning) }),
-            "resolve p/at-risk, trigger p/at-risk, resolve p/urgent"
-        );
-        assert_eq!(actions(Content::new(Topic::AllClear, "", [])), "resolve p/urgent, resolve p/at-risk");
+        let risk = call(Topic::RecoveryFinished, Severity::Warning);
+        let clear = Content::new(Topic::AllClear, "", []);
+        let later = |content: &Content, is_second_alert| Content {
+            is_second_alert,
+            has_had_second_alert: true,
+            ..content.clone()
+        };
+        for (content, expected) in [
+            (later(&emergency, true), "trigger p/urgent-2, resolve p/urgent"),
+            (later(&emergency, false), "trigger p/urgent, resolve p/urgent-2"),
+            (
+                later(&risk, true),
+                "trigger p/at-risk-2, resolve p/urgent, resolve p/urgent-2, resolve p/at-risk",
+            ),
+            (
+                later(&clear, false),
+                "resolve p/urgent, resolve p/urgent-2, resolve p/at-risk, resolve p/at-risk-2",
+            ),
+            (emergency, "trigger p/urgent"),
+            (call(Topic::Reminder, Severity::Critical), "trigger p/urgent"),
+            (risk, "trigger p/at-risk, resolve p/urgent"),
+            (clear, "resolve p/urgent, resolve p/at-risk"),
+        ] {
+            assert_eq!(actions(content), expected);
+        }
     }
 
     #[test]

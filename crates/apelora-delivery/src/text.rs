@@ -77,7 +77,15 @@ fn escape_line(line: &str, commands: &[String], markup: Markup) -> String {
 fn escape(text: &str, markup: Markup) -> String {
     let mut escaped = String::with_capacity(text.len());
     let mut chars = text.chars().peekable();
+    // A name within an absolute path is no link, and the path must stay fit to be copied.
+    let (mut is_in_path, mut previous) = (false, ' ');
     while let Some(c) = chars.next() {
+        is_in_path = match (previous, c) {
+            (' ', '/') => true,
+            ('/', '/') => false,
+            _ => is_in_path && (c.is_ascii_alphanumeric() || "/.-_".contains(c)),
+        };
+        previous = c;
         match (c, markup) {
             // Code would look like a command from Apelora.
             ('`', _) => escaped.push('\''),
@@ -92,7 +100,7 @@ fn escape(text: &str, markup: Markup) -> String {
         let next = chars.peek().copied().unwrap_or(' ');
         let begins_link_or_mention = match c {
             '@' => !next.is_whitespace(),
-            '.' => next.is_alphabetic(),
+            '.' => next.is_alphabetic() && !is_in_path,
             ':' => next == '/' || next.is_alphabetic(),
             ']' => matches!(next, '(' | '[' | ':'),
             '<' | '&' => markup == Markup::Teams,
@@ -165,6 +173,15 @@ pub(crate) mod tests {
             let text = body(&message, markup, message.at + 600, 100);
             assert!((1_690..=1_700).contains(&text.len()), "{}", text.len());
             assert!(text.contains("written at 2027-01-15T08:00:00Z.") && text.ends_with(".example.org/ui/"));
+        }
+    }
+
+    #[test]
+    fn a_path_can_be_copied_and_hides_no_link() {
+        let path = "see /var/backups/apelora/before-rejoin-1.sql.gz on m3";
+        assert_eq!(escape(path, Markup::Plain), path);
+        for link in ["//evil.com", "/x,evil.com", "/x evil.com", "a/evil.com"] {
+            assert!(escape(link, Markup::Plain).contains("evil.\u{200b}com"), "{link}");
         }
     }
 }

@@ -13,7 +13,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
 use crate::address::Address;
-use crate::destination::{ATTEMPT_TIMEOUT, Attempt, InvalidTarget, invalid, timed_out, transient};
+use crate::destination::{ATTEMPT_TIMEOUT, Accepted, Attempt, InvalidTarget, invalid, timed_out, transient};
 use crate::formats::{self, Format};
 use crate::heartbeat;
 use crate::pagerduty::PagerDuty;
@@ -72,16 +72,17 @@ impl Webhook {
         Ok(Self { peer, path: address.path, authorization, format, exposure })
     }
 
-    /// Sends the requests of one attempt in order, and stops at the first failure.
-    pub(crate) async fn send(&self, attempt: Attempt<'_>) -> Result<String, Failure> {
+    /// Sends the message's next request.
+    pub(crate) async fn send(&self, attempt: Attempt<'_>) -> Result<Accepted, Failure> {
         let Some(message) = attempt.message.filter(|_| !matches!(self.format, Format::Heartbeat)) else {
-            return self.send_body(None, attempt).await;
+            return self.send_body(None, attempt).await.map(Accepted::whole);
         };
-        let mut answer = "nothing to send".to_owned();
-        for body in self.format.bodies(message, attempt.now, attempt.host) {
-            answer = self.send_body(Some(&body.to_string()), attempt).await?;
-        }
-        Ok(answer)
+        let bodies = self.format.bodies(message, attempt.now, attempt.host);
+        let Some(body) = bodies.get(message.requests_done) else {
+            return Ok(Accepted::whole("nothing to send".to_owned()));
+        };
+        let answer = self.send_body(Some(&body.to_string()), attempt).await?;
+        Ok(Accepted { answer, is_complete: message.requests_done + 1 == bodies.len() })
     }
 
     async fn send_body(&self, body: Option<&str>, attempt: Attempt<'_>) -> Result<String, Failure> {
@@ -287,7 +288,7 @@ mod tests {
         let deadline = tokio::time::Instant::now() + Duration::from_secs(180);
         let outcome =
             runtime.block_on(destination.send(Attempt { message: None, now: 0, host: "h", deadline }));
-        (outcome.map_err(|failure| failure.kind), service.join().unwrap())
+        (outcome.map(|accepted| accepted.answer).map_err(|failure| failure.kind), service.join().unwrap())
     }
 
     #[test]

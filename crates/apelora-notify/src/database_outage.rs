@@ -87,7 +87,7 @@ struct Outage {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Recipient {
-    /// Whether the latest notification that it received reports an outage.
+    /// Whether it may have received a notification of an outage, and none of its end. A response can be lost.
     is_alerted: bool,
     /// The undelivered notification. A newer one replaces it.
     pending: Option<Pending>,
@@ -213,6 +213,7 @@ impl OutageMemory {
             pending.due_at =
                 clock + after_attempt(Some(FailureKind::Transient(None)), pending.attempts, 0).pause;
             pending.attempts += 1;
+            recipient.is_alerted |= pending.message.content.topic == crate::Topic::DatabaseUnavailable;
             Some((id.clone(), pending.message.clone()))
         };
         self.recipients.iter_mut().filter_map(begin).collect()
@@ -227,8 +228,8 @@ impl OutageMemory {
         // As in the outbox, a notification that requires action is never given up.
         let rejections = if pending.message.content.needs_person { 0 } else { failures };
         let next = after_attempt(failure, failures, rejections);
-        if failure.is_none() {
-            recipient.is_alerted = pending.message.content.topic == crate::Topic::DatabaseUnavailable;
+        if failure.is_none() && pending.message.content.topic == crate::Topic::DatabaseAvailable {
+            recipient.is_alerted = false;
         }
         pending.due_at = clock + next.pause;
         recipient.pending.take_if(|_| !next.keep_message);

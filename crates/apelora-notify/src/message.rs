@@ -79,9 +79,12 @@ pub struct Content {
     /// The path of the runbook below `/ui/docs/`, if action is required.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runbook: Option<String>,
-    /// Whether it reports a new problem that requires action, while an earlier one of the same urgency lasts.
+    /// Alternates with each further problem that requires action, while an earlier one of the same urgency lasts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_further_problem: bool,
+    pub is_second_alert: bool,
+    /// Whether any message so far has been a second alert, so that one may have to be resolved.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_had_second_alert: bool,
 }
 
 impl Content {
@@ -115,7 +118,8 @@ impl Content {
             lines: lines.into_iter().map(|line| one_line(&line)).collect(),
             commands: Vec::new(),
             runbook: None,
-            is_further_problem: false,
+            is_second_alert: false,
+            has_had_second_alert: false,
         }
     }
 }
@@ -137,12 +141,15 @@ pub struct Message {
     pub incident_link: Option<String>,
     /// What it says.
     pub content: Content,
+    /// How many requests the target has accepted, if the message takes several.
+    #[serde(default)]
+    pub requests_done: usize,
 }
 
 impl Message {
     /// Creates a message without links.
     pub const fn new(id: String, at: i64, content: Content) -> Self {
-        Self { id, at, link: None, incidents: Vec::new(), incident_link: None, content }
+        Self { id, at, link: None, incidents: Vec::new(), incident_link: None, content, requests_done: 0 }
     }
 
     /// The address of the runbook. It is only a path if the address of the web pages is unknown.

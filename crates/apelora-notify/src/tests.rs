@@ -276,14 +276,28 @@ fn only_a_failure_of_another_server_is_a_further_problem() {
     let mut rig = Rig::new();
     rig.play(&status(MemberState::NotProvenOff, &[call("not_proven_off", "s3")], &[]), 60);
     rig.play(&status(MemberState::ProvenOff, &[call("proven_off", "s3")], &[]), 60);
-    assert!(rig.contents("pager").iter().all(|content| !content.is_further_problem));
+    assert!(rig.contents("pager").iter().all(|content| !content.is_second_alert));
     rig.play(
         &status(MemberState::ProvenOff, &[call("not_proven_off", "s2"), call("proven_off", "s3")], &[]),
         60,
     );
     let latest = *rig.contents("pager").last().unwrap();
-    assert!(latest.is_further_problem);
+    assert!(latest.is_second_alert);
     assert_eq!(latest.runbook.as_deref(), Some("runbooks/night#a-member-is-silent-and-not-proven-off"));
+}
+
+#[test]
+fn each_urgency_alternates_between_its_own_alerts() {
+    let risk = finding("bmc_unreachable", Level::AtRisk, true, &["s1"]);
+    let call = |member| finding("not_proven_off", Level::Down, true, &[member]);
+    let mut rig = Rig::new();
+    for calls in [vec![], vec![call("s3")], vec![call("s2"), call("s3")], vec![]] {
+        let state = if calls.is_empty() { MemberState::Healthy } else { MemberState::NotProvenOff };
+        rig.play(&status(state, &[calls, vec![risk.clone()]].concat(), &[]), 600);
+    }
+    let flags: Vec<_> = rig.contents("pager").iter().map(|content| content.is_second_alert).collect();
+    assert_eq!(flags, [false, false, true, false], "the alert of the lasting risk is still open");
+    assert!(rig.contents("pager")[3].has_had_second_alert && !rig.contents("pager")[1].has_had_second_alert);
 }
 
 #[test]
@@ -292,8 +306,9 @@ fn a_second_risk_is_a_further_problem() {
     let mut rig = Rig::new();
     rig.play(&status(MemberState::Healthy, &risks(&["s3"]), &[]), 600);
     rig.play(&status(MemberState::Healthy, &risks(&["s2", "s3"]), &[]), 600);
-    let flags: Vec<_> = rig.contents("pager").iter().map(|content| content.is_further_problem).collect();
-    assert_eq!(flags, [false, true]);
+    rig.play(&status(MemberState::Healthy, &risks(&["s1", "s2", "s3"]), &[]), 600);
+    let flags: Vec<_> = rig.contents("pager").iter().map(|content| content.is_second_alert).collect();
+    assert_eq!(flags, [false, true, false]);
 }
 
 #[test]

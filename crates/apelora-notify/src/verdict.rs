@@ -13,7 +13,7 @@ use apelora_api::{Finding, FindingCode as Code, Level, Passing, Status};
 use apelora_status::time::format_duration;
 use serde::{Deserialize, Serialize};
 
-use crate::message::{Content, Topic};
+use crate::message::{Content, Severity, Topic};
 pub(crate) use gist::shows_members;
 use gist::{Concern, Gist, Urgency};
 
@@ -51,6 +51,9 @@ pub(crate) struct VerdictMemory {
     news_since: Option<Duration>,
     /// When a person was last called. `None` after the all-clear.
     called_at: Option<Duration>,
+    /// The severities whose latest message had [`Content::is_second_alert`]. Each has alerts of its own.
+    second_alerts: BTreeSet<Severity>,
+    has_had_second_alert: bool,
     /// What got better recently, by [`Concern::subject`].
     flapping: BTreeMap<String, Flapping>,
     /// Since when each code that may pass by itself has been in the verdict.
@@ -115,7 +118,11 @@ impl VerdictMemory {
         let is_current = earlier.is_none();
         let content =
             earlier.unwrap_or_else(|| text::describe(status, Topic::VerdictChanged, &[], &standing));
-        text::greeting(content, status, is_current, everything)
+        Content {
+            is_second_alert: self.second_alerts.contains(&content.severity),
+            has_had_second_alert: self.has_had_second_alert,
+            ..text::greeting(content, status, is_current, everything)
+        }
     }
 
     /// Starts all waits anew if the database has just come back. Returns the message about its outage.
@@ -176,7 +183,16 @@ impl VerdictMemory {
         }
         let newly_off: Vec<&String> = self.latest.off.difference(&self.announced.off).collect();
         let mut content = text::describe(status, topic, &newly_off, &standing);
-        content.is_further_problem = self.latest.adds_problem_to(&self.announced);
+        if !content.needs_person {
+            self.second_alerts.clear();
+        } else if self.latest.adds_problem_to(&self.announced)
+            && !self.second_alerts.remove(&content.severity)
+        {
+            self.second_alerts.insert(content.severity);
+        }
+        content.is_second_alert = self.second_alerts.contains(&content.severity);
+        self.has_had_second_alert |= content.is_second_alert;
+        content.has_had_second_alert = self.has_had_second_alert;
         let relapses =
             if occasion == Occasion::Settled { self.note_settled(now) } else { self.note_news(now) };
         if relapses > 0 {

@@ -452,6 +452,19 @@ def test_pagerduty_follows_a_failure(stack: Stack) -> None:
     wait(lambda: not open_alerts(pagerduty), "the alerts are resolved")
 
 
+def test_pagerduty_gets_each_event_once_in_spite_of_throttling(stack: Stack, work: pathlib.Path) -> None:
+    """A retry goes on with the event that was refused. Otherwise a throttled target would never get the last one."""
+    server, pagerduty = start_server(stack, work, Sqlite(work).url, "only"), Webhook(stack)
+    overdue_lock(server, "n1")
+    add_pagerduty(server, pagerduty)
+    wait(lambda: pagerduty.accepted, "the trigger")
+    pagerduty.behaviour = "429"
+    wait(lambda: len(pagerduty.attempts) > len(pagerduty.accepted), "a refused event")
+    pagerduty.behaviour = "ok"
+    wait(lambda: len(pagerduty.accepted) >= 2, "the other event")
+    equal([request.json["event_action"] for request in pagerduty.accepted], ["trigger", "resolve"])
+
+
 def test_pagerduty_after_a_change_of_server(stack: Stack, work: pathlib.Path) -> None:
     """A trigger is retried after a 429, and another server resolves it. No output has the routing key."""
     url, pagerduty = Sqlite(work).url, Webhook(stack, "429")

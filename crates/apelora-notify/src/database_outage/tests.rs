@@ -186,14 +186,15 @@ fn failed_delivery_is_retried_with_the_same_id() {
 }
 
 #[test]
-fn undelivered_alert_is_dropped_when_the_outage_ends() {
+fn alert_without_a_response_is_resolved_and_not_repeated_when_the_outage_ends() {
     let mut host = Host::new();
     host.failure = Some(FailureKind::Transient(None));
     host.play(Some(&down()), 125);
     host.failure = None;
     host.play(None, HOUR);
-    assert_eq!(host.titles("all"), [(120, ACTION)]);
-    assert_eq!(host.titles("pager"), [(120, ACTION), (135, AVAILABLE)]);
+    for target in ["all", "pager"] {
+        assert_eq!(host.titles(target), [(120, ACTION), (135, AVAILABLE)]);
+    }
 }
 
 #[test]

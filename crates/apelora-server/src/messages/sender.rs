@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_api::{NewTarget, TargetKind};
-use apelora_delivery::{ATTEMPT_TIMEOUT, Attempt, Destination};
+use apelora_delivery::{ATTEMPT_TIMEOUT, Accepted, Attempt, Destination};
 use apelora_notify::{
     Choice, Content, Failure, FailureKind, HEARTBEAT_INTERVAL, Message, Topic, VERDICT_MARKS, Waiting,
     after_attempt, choose, choose_oldest,
@@ -116,11 +116,16 @@ async fn attempt_next(app: &App, target: &StoredTarget) -> Result<Option<Duratio
     let seq = waiting.as_ref().map(|waiting| waiting.seq);
     let outdated = waiting.as_ref().filter(|_| outcome.is_ok()).map_or(&[][..], |waiting| &waiting.outdated);
 
+    let is_partial = outcome.as_ref().is_ok_and(|accepted| !accepted.is_complete);
+    let rest = message
+        .filter(|_| is_partial)
+        .map(|it| Message { requests_done: it.requests_done + 1, ..it.clone() });
+
     let (name, host) = (&target.settings.name, &target.settings.host);
     let id = message.map(|message| message.id.as_str());
     match &outcome {
-        Ok(_) if is_heartbeat => {}
-        Ok(answer) => {
+        Ok(_) if is_heartbeat || is_partial => {}
+        Ok(Accepted { answer, .. }) => {
             info!(target = name, host, id, answer, outdated = outdated.len(), "a message was delivered");
         }
         Err(Failure { cause, .. }) if next.keep_message || is_heartbeat => {
@@ -136,10 +141,13 @@ async fn attempt_next(app: &App, target: &StoredTarget) -> Result<Option<Duratio
         Err(Failure { cause, .. }) => error!(target = name, host, id, cause, "a message was given up"),
     }
     let result = AttemptResult {
-        delivery: message.filter(|_| outcome.is_ok()).and_then(|message| delivery(app, name, message)),
+        delivery: message
+            .filter(|it| outcome.is_ok() && it.requests_done == 0)
+            .and_then(|message| delivery(app, name, message)),
         error: outcome.err().map(|failure| failure.cause),
         failing: next.failing,
-        finished: outdated.iter().copied().chain(seq.filter(|_| !next.keep_message)).collect(),
+        finished: outdated.iter().copied().chain(seq.filter(|_| !next.keep_message && !is_partial)).collect(),
+        continued: seq.zip(rest.and_then(|rest| serde_json::to_string(&rest).ok())),
         rejected: seq.filter(|_| kind.is_some_and(FailureKind::is_rejection)),
         pause,
         is_pause_asked: matches!(kind, Some(FailureKind::Transient(Some(_)))),
@@ -162,7 +170,7 @@ pub(crate) async fn send_test(app: &App, target: &StoredTarget, user: &str) -> R
         format!("This is a test of the target {} by {user}, sent from {}.", target.settings.name, app.host());
     let content = Content::new(Topic::Test, "Test", [line]);
     let message = Message::new(message_id(app), unix_time(app), content);
-    let answer = send(app, target, Some(&message), Instant::now(), TEST_TIMEOUT).await?;
+    let answer = send(app, target, Some(&message), Instant::now(), TEST_TIMEOUT).await?.answer;
     // The request's deadline for the database may have passed. It does not apply to another task.
     let (store, id) = (app.store().clone(), target.id);
     if let Ok(Err(error)) = tokio::spawn(async move { store.record_target_works(id).await }).await {
@@ -177,7 +185,7 @@ async fn send(
     message: Option<&Message>,
     began_at: Instant,
     max_duration: Duration,
-) -> Result<String, Failure> {
+) -> Result<Accepted, Failure> {
     let destination = destination(target.settings.secrets.expose_secret())?;
     let deadline = began_at + destination.max_duration().min(max_duration);
     destination.send(Attempt { message, now: unix_time(app), host: app.host(), deadline }).await
@@ -195,7 +203,7 @@ pub fn send_directly<'a>(
     Box::pin(async move {
         let destination = destination(settings)?;
         let deadline = Instant::now() + destination.max_duration().min(DIRECT_TIMEOUT);
-        destination.send(Attempt { message: Some(message), now, host, deadline }).await
+        Ok(destination.send(Attempt { message: Some(message), now, host, deadline }).await?.answer)
     })
 }
 
@@ -205,7 +213,6 @@ fn destination(settings: &str) -> Result<Destination, Failure> {
     destination.ok_or_else(|| unreadable(FailureKind::Refused, "the target"))
 }
 
-/// The cause must differ from `UNKNOWN_TO_0_3` in the store, which makes a target due at once.
 fn unreadable(kind: FailureKind, subject: &str) -> Failure {
     Failure {
         kind,

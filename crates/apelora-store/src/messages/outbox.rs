@@ -65,6 +65,8 @@ pub struct AttemptResult {
     pub failing: bool,
     /// The messages that leave the outbox.
     pub finished: Vec<i64>,
+    /// The message of which the target has accepted a part, with its new JSON.
+    pub continued: Option<(i64, String)>,
     /// The message that the target has rejected.
     pub rejected: Option<i64>,
     /// The time until the next attempt, at most an hour.
@@ -328,6 +330,16 @@ impl RetryableWrite for RecordAttempt<'_> {
         if let Some(delivery) = self.result.delivery.as_ref().filter(|_| counts) {
             let at = clock::read(tx, self.clock_offset).await?.utc_seconds();
             audit::insert_rows(tx, delivery.audit_rows(at)).await?;
+        }
+        if let Some((seq, message)) = self.result.continued.as_ref().filter(|_| counts) {
+            let is_message = Expr::col("seq").eq(*seq);
+            let update = Query::update()
+                .table(OUTBOX)
+                .value("message", message)
+                .value("failures", 0_i64)
+                .and_where(is_message)
+                .take();
+            tx.execute(&update).await?;
         }
         if let Some(seq) = self.result.rejected.filter(|_| counts) {
             let (is_message, failures) = (Expr::col("seq").eq(seq), Expr::col("failures").add(1));

@@ -57,6 +57,7 @@ async fn oldest(store: &Store, target: &StoredTarget) -> WaitingMessage {
 }
 
 const DELIVERED: AttemptResult = AttemptResult {
+    continued: None,
     delivery: None,
     error: None,
     failing: false,
