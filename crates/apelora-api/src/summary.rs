@@ -24,7 +24,7 @@ pub struct ClusterSummary {
     pub database_quorum: QuorumSummary,
     /// The number of fenced servers.
     pub servers_fenced: Option<usize>,
-    /// The number of instances that should run and do not.
+    /// The number of instances that should run and do not. Null instead of zero if those of a failed server may still run.
     pub instances_down: Option<usize>,
 }
 

@@ -1,8 +1,11 @@
 //! The database rows that identify the leader and hold its status document.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use apelora_fencing::ids::{Epoch, HolderId};
+
+use crate::document::StatusDocument;
 
 /// The leader lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,7 +23,7 @@ pub struct LeaseState {
 }
 
 /// The last published status document.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct StatusRow {
     /// The age of the document.
     pub age: Duration,
@@ -28,6 +31,31 @@ pub struct StatusRow {
     pub holder: HolderId,
     /// The epoch of the leader that published the document.
     pub epoch: Epoch,
-    /// The document, as passed to the store's `LeaderHandle::publish`.
-    pub document: String,
+    /// The document, which all readers share until the leader replaces it.
+    pub document: Arc<PublishedDocument>,
+}
+
+/// The text of a status document, which is parsed at most once.
+#[derive(Debug, PartialEq)]
+pub struct PublishedDocument {
+    text: String,
+    parsed: OnceLock<Option<StatusDocument>>,
+}
+
+impl PublishedDocument {
+    /// Wraps what was passed to the store's `LeaderHandle::publish`.
+    pub fn new(text: String) -> Arc<Self> {
+        Arc::new(Self { text, parsed: OnceLock::new() })
+    }
+
+    /// The JSON.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// The document, unless another version has written it.
+    pub fn parsed(&self) -> Option<&StatusDocument> {
+        let parse = || serde_json::from_str::<StatusDocument>(&self.text).ok();
+        self.parsed.get_or_init(|| parse().filter(|document| document.version == crate::VERSION)).as_ref()
+    }
 }

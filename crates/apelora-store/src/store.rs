@@ -17,6 +17,7 @@ use crate::backfill::UpdatePin;
 use crate::engine::clock::{self, micros};
 use crate::engine::{Conn, DbError, Pools, Sql, open, open_for_upgrade};
 use crate::leader::lease_watch::LeaseWatch;
+use crate::leader::status_tables::DocumentCache;
 use crate::long_reads::Turns;
 use crate::node_write::{ChangeNode, Decide, InsertNode};
 use crate::optional_columns::AbsentColumns;
@@ -69,6 +70,7 @@ struct StoreInner {
     /// Offset of the database's clock in microseconds, for tests; normally 0.
     clock_offset: AtomicI64,
     lease_watch: Mutex<LeaseWatch>,
+    document_cache: DocumentCache,
     /// A read-only store for stale reads from a Galera node that has lost quorum.
     last_known: Option<Store>,
 }
@@ -139,6 +141,7 @@ impl Store {
                     version: version.clone(),
                     clock_offset: AtomicI64::new(0),
                     lease_watch: Mutex::default(),
+                    document_cache: DocumentCache::default(),
                     last_known,
                 }),
             };
@@ -625,6 +628,10 @@ impl Store {
 
     pub(crate) fn lease_watch(&self) -> MutexGuard<'_, LeaseWatch> {
         self.inner.lease_watch.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn document_cache(&self) -> &DocumentCache {
+        &self.inner.document_cache
     }
 
     pub(crate) fn pools(&self) -> &Pools {

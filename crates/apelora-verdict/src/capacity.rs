@@ -28,15 +28,18 @@ enum Headroom<'a> {
 }
 
 /// Describes the memory in the leader's `reading`. `inventory` has the stored settings of all instances.
-pub fn capacity(facts: &Facts<'_>, reading: Option<&Capacity>, inventory: &[&Instance]) -> api::Capacity {
+pub fn capacity(
+    facts: &Facts<'_>,
+    status: &Status,
+    reading: Option<&Capacity>,
+    inventory: &[&Instance],
+) -> api::Capacity {
     let is_watched = facts.watch.usable().is_some();
     let reading = reading.filter(|_| is_watched);
-    let status = crate::verdict(facts);
     let settings: Inventory<'_> = inventory.iter().map(|it| ((&*it.project, &*it.name), *it)).collect();
     let placed = place(&facts.servers);
     let describe = |server: &Server<'_>| {
-        let own =
-            placed.iter().filter(|instance| instance.member == server.name && server.runs() && is_watched);
+        let own = placed.on(server.name).filter(|_| server.runs() && is_watched);
         let why_unprotected = status.server(server.name.as_str()).and_then(|it| it.why_unprotected.clone());
         ServerMemory {
             restarts: own.filter_map(|instance| planned_restart(instance, &settings)).collect(),
@@ -51,7 +54,7 @@ pub fn capacity(facts: &Facts<'_>, reading: Option<&Capacity>, inventory: &[&Ins
         Headroom::Short(member) => (Some(0), Some(member.to_string())),
         Headroom::Unlimited | Headroom::Unknown => (None, None),
     };
-    let NextFailure { is_handled, title, details } = NextFailure::new(facts, &status);
+    let NextFailure { is_handled, title, details } = NextFailure::new(facts, status);
     api::Capacity {
         handles_failure: is_handled,
         current: reading.is_some(),
@@ -157,7 +160,7 @@ fn memory(server: &Server<'_>, reading: Option<&Capacity>) -> ServerMemory {
         Some(_) => None,
         None if reading.is_none() => Some("not read"),
         None if server.is_evacuated() => Some("evacuated"),
-        None if !server.runs() => Some("does not run"),
+        None if !server.runs() => Some(server.shown_state().label()),
         None if own.is_some_and(|own| own.in_maintenance) => Some("in maintenance"),
         None => Some("not read"),
     };

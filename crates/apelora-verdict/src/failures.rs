@@ -13,20 +13,22 @@ use apelora_status::foreign_text::{quotable, shell_quote};
 
 use crate::facts::{CurrentPass, Facts, Server};
 use crate::findings::{Draft, call, finding};
-use crate::instances::{Placed, has_activity, is_restarting, label};
+use crate::instances::{Placed, Placements, has_activity, is_restarting, label};
 use crate::missing_view::may_have_valve;
 use crate::text::Names;
 
 const HALF_OFFLINE_RUNBOOK: &str = "runbooks/night#the-majority-is-lost";
 
-pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, placed: &[Placed<'_>]) -> Vec<Finding> {
+pub(crate) fn findings(
+    facts: &Facts<'_>,
+    leading: &CurrentPass<'_>,
+    placed: &Placements<'_>,
+) -> Vec<Finding> {
     let mut findings = Vec::new();
     for server in &facts.servers {
         let name = Names::from_iter([server.name]);
-        let is_own =
-            |instance: &&Placed<'_>| instance.member == server.name && !is_restarting(instance.status);
-        let down: Names =
-            placed.iter().filter(is_own).filter(|own| own.is_down()).map(Placed::label).collect();
+        let is_down = |own: &&Placed<'_>| own.is_down() && !is_restarting(own.status);
+        let down: Names = placed.on(server.name).filter(is_down).map(Placed::label).collect();
         let drafts = [
             about_server(facts, server, leading, &down),
             about_instances(server, leading.product, &down),

@@ -3,7 +3,9 @@
 //! The leader lists an instance that it has moved under two members: the restart under the old one, and the plan
 //! for the next failure under the new one.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::ops::Deref;
 
 use apelora_api::Activity;
 use apelora_fencing::MemberName;
@@ -24,9 +26,30 @@ pub(crate) struct Placed<'a> {
     pub(crate) is_held_up: bool,
 }
 
-/// Returns all instances, sorted by project and name.
-pub(crate) fn place<'a>(servers: &[Server<'a>]) -> Vec<Placed<'a>> {
-    let mut placed = BTreeMap::new();
+/// All instances, sorted by project and name.
+pub(crate) struct Placements<'a> {
+    all: Vec<Placed<'a>>,
+    /// The positions in `all` of each member's instances.
+    by_member: HashMap<&'a MemberName, Vec<usize>>,
+}
+
+impl<'a> Placements<'a> {
+    /// Returns the instances that are on `member`.
+    pub(crate) fn on(&self, member: &MemberName) -> impl Iterator<Item = &Placed<'a>> + Clone {
+        self.by_member.get(member).into_iter().flatten().map(|at| &self.all[*at])
+    }
+}
+
+impl<'a> Deref for Placements<'a> {
+    type Target = [Placed<'a>];
+
+    fn deref(&self) -> &Self::Target {
+        &self.all
+    }
+}
+
+pub(crate) fn place<'a>(servers: &[Server<'a>]) -> Placements<'a> {
+    let mut all = Vec::new();
     for server in servers {
         for status in server.instances() {
             let is_done = step(status) == Some(RestartStep::Done);
@@ -36,14 +59,18 @@ pub(crate) fn place<'a>(servers: &[Server<'a>]) -> Vec<Placed<'a>> {
                 continue;
             };
             let rank = (status.needs_person, is_restarting(status), member == server.name);
-            let key = (&status.project, &status.name);
-            if placed.get(&key).is_none_or(|(other, _)| *other < rank) {
-                let is_held_up = server.condition.state == MemberState::ProvenOff;
-                placed.insert(key, (rank, Placed { member, status, is_held_up }));
-            }
+            let is_held_up = server.condition.state == MemberState::ProvenOff;
+            all.push(((&status.project, &status.name), Reverse(rank), Placed { member, status, is_held_up }));
         }
     }
-    placed.into_values().map(|(_, instance)| instance).collect()
+    all.sort_by_key(|(key, rank, _)| (*key, *rank));
+    all.dedup_by_key(|(key, ..)| *key);
+    let all: Vec<_> = all.into_iter().map(|(.., instance)| instance).collect();
+    let mut by_member: HashMap<_, Vec<_>> = HashMap::new();
+    for (at, instance) in all.iter().enumerate() {
+        by_member.entry(instance.member).or_default().push(at);
+    }
+    Placements { all, by_member }
 }
 
 pub(crate) fn step(status: &InstanceStatus) -> Option<RestartStep> {

@@ -12,7 +12,7 @@ use apelora_status::text::instance_label;
 
 use crate::facts::{CurrentPass, Facts};
 use crate::findings::finding;
-use crate::instances::{Placed, has_activity};
+use crate::instances::{Placed, Placements, has_activity};
 use crate::protection::Cause;
 use crate::text::Names;
 
@@ -30,9 +30,8 @@ pub(crate) fn tie_of<'a>(layout: &'a Layout, instance: &Placed<'_>) -> Option<&'
 /// Names the running instances of `member` that cannot move and are not exempt, if none of the others would restart.
 ///
 /// An instance that only lacks a target, or that only a NIC ties, has a cause and a remedy of its own.
-pub(crate) fn all_immovable(layout: &Layout, member: &MemberName, placed: &[Placed<'_>]) -> Option<Names> {
-    let running =
-        placed.iter().filter(|it| it.member == member && has_activity(it.status, Activity::Running));
+pub(crate) fn all_immovable(layout: &Layout, member: &MemberName, placed: &Placements<'_>) -> Option<Names> {
+    let running = placed.on(member).filter(|it| has_activity(it.status, Activity::Running));
     let name = |it: &Placed<'_>| (it.is_immovable() && tie_of(layout, it).is_none()).then(|| it.label());
     let names: Names = running.filter(|it| !it.status.is_exempt).map(name).collect::<Option<_>>()?;
     (!names.is_empty()).then_some(names)
@@ -43,12 +42,12 @@ pub(crate) fn causes(
     facts: &Facts<'_>,
     layout: &Layout,
     member: &MemberName,
-    placed: &[Placed<'_>],
+    placed: &Placements<'_>,
 ) -> Vec<Cause> {
     let has_failed = |name| facts.members().any(|it| it.name == name && !it.is_up());
     let lost = layout.sole_services.iter().filter(|(_, holder)| holder == member || has_failed(holder));
     let services = lost.map(|(service, holder)| Cause::SoleService(*service, holder.clone()));
-    let tied = placed.iter().filter(|it| it.member == member && tie_of(layout, it).is_some());
+    let tied = placed.on(member).filter(|it| tie_of(layout, it).is_some());
     let tied: Names = tied.map(Placed::label).collect();
     let immovable = all_immovable(layout, member, placed).map(Cause::AllImmovable);
     services.chain((!tied.is_empty()).then_some(Cause::UnmanagedNic(tied))).chain(immovable).collect()

@@ -35,6 +35,7 @@ mod ways;
 mod work_safety;
 
 use apelora_api::{Activity, Brief, Instances, Level, PlacedInstance, ServerStatus, Status};
+use apelora_fencing::MemberName;
 
 pub use capacity::capacity;
 pub use facts::{CurrentPass, Facts, LeaderView, Server};
@@ -43,7 +44,7 @@ pub use snapshot::{Snapshot, StoredCluster, secs};
 pub use upkeep::backup_age;
 pub use work_safety::{PlannedWork, Quorums, already_out_of_service};
 
-use crate::instances::Placed;
+use crate::instances::{Placed, Placements};
 use crate::protection::{Cause, Protection};
 use crate::server_state::Description;
 use crate::text::Names;
@@ -122,8 +123,8 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
     status
 }
 
-/// Lists all instances with the members that they are on and would go to.
-pub fn instances(facts: &Facts<'_>) -> Instances {
+/// Lists the instances of `member`, or all, with the members that they are on and would go to.
+pub fn instances(facts: &Facts<'_>, member: Option<&MemberName>) -> Instances {
     let current = facts.watch.usable().is_some();
     let placed = instances::place(&facts.servers);
     let causes = facts.watch.usable().map(|leading| protection::causes(facts, leading, &placed));
@@ -167,7 +168,14 @@ pub fn instances(facts: &Facts<'_>) -> Instances {
             },
         }
     };
-    Instances { current, instances: placed.iter().map(describe).collect() }
+    Instances {
+        current,
+        instances: placed
+            .iter()
+            .filter(|it| member.is_none_or(|member| it.member == member))
+            .map(describe)
+            .collect(),
+    }
 }
 
 /// `protection` is `None` if nobody watches the server.
@@ -175,11 +183,11 @@ fn server_status(
     facts: &Facts<'_>,
     server: &Server<'_>,
     protection: Option<&Protection>,
-    placed: &[Placed<'_>],
+    placed: &Placements<'_>,
 ) -> ServerStatus {
     let causes = protection.map(|protection| protection.causes.as_slice());
     let proofs = protection.filter(|it| it.causes.is_empty()).into_iter().flat_map(|it| &it.proofs);
-    let own = || placed.iter().filter(|instance| instance.member == server.name);
+    let own = || placed.on(server.name);
     let why_unprotected =
         causes.map_or(Some("it is not monitored".to_owned()), |causes| causes.first().map(Cause::summary));
     ServerStatus {

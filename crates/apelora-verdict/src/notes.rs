@@ -13,7 +13,7 @@ use apelora_status::product::{OLD_LXD_LIMITS, return_by_hand};
 
 use crate::facts::{CurrentPass, Facts, Server};
 use crate::findings::{Draft, finding};
-use crate::instances::{Placed, has_activity};
+use crate::instances::{Placed, Placements, has_activity};
 use crate::text::Names;
 use crate::valves;
 
@@ -21,7 +21,7 @@ use crate::valves;
 pub(crate) fn about_cluster(
     facts: &Facts<'_>,
     leading: &CurrentPass<'_>,
-    placed: &[Placed<'_>],
+    placed: &Placements<'_>,
 ) -> Vec<Finding> {
     let is_mapped =
         |server: &&Server<'_>| leading.map.members.iter().any(|entry| entry.member == *server.name);
@@ -211,7 +211,7 @@ fn unbound(facts: &Facts<'_>) -> Option<Draft> {
 
 /// Names the instances that a failure would leave down. Those that are down already, that only a NIC ties, or
 /// whose server would restart nothing have their own findings.
-fn immovable(facts: &Facts<'_>, leading: &CurrentPass<'_>, placed: &[Placed<'_>]) -> Option<Draft> {
+fn immovable(facts: &Facts<'_>, leading: &CurrentPass<'_>, placed: &Placements<'_>) -> Option<Draft> {
     let runs = |instance: &&Placed<'_>| {
         facts.members().any(|server| server.name == instance.member && server.runs())
     };
@@ -231,7 +231,7 @@ fn immovable(facts: &Facts<'_>, leading: &CurrentPass<'_>, placed: &[Placed<'_>]
 }
 
 /// Names the instances with `activity` whose settings leave them stopped after a failure.
-fn left_stopped(placed: &[Placed<'_>], activity: Activity) -> Option<Draft> {
+fn left_stopped(placed: &Placements<'_>, activity: Activity) -> Option<Draft> {
     let all = placed.iter().filter(|it| it.status.is_left_stopped && has_activity(it.status, activity));
     let names: Names = all.map(|instance| format!("{} (on {})", instance.label(), instance.member)).collect();
     (!names.is_empty()).then(|| {

@@ -16,7 +16,7 @@ use apelora_status::layout::Service;
 
 pub(crate) use self::remedies::findings;
 use crate::facts::{CurrentPass, Facts, Server};
-use crate::instances::Placed;
+use crate::instances::{Placed, Placements};
 use crate::quorum::{self, Shortage};
 use crate::succession::{self, LocatedWorker};
 use crate::text::Names;
@@ -111,7 +111,11 @@ impl From<Cause> for Protection {
 /// The protection of each member.
 pub(crate) type Causes<'a> = BTreeMap<&'a MemberName, Protection>;
 
-pub(crate) fn causes<'a>(facts: &Facts<'a>, leading: &CurrentPass<'_>, placed: &[Placed<'_>]) -> Causes<'a> {
+pub(crate) fn causes<'a>(
+    facts: &Facts<'a>,
+    leading: &CurrentPass<'_>,
+    placed: &Placements<'_>,
+) -> Causes<'a> {
     let leader = leading.worker.map(|leader| LocatedWorker::new(leader, placed));
     let workers: Vec<_> = facts.workers.iter().map(|worker| LocatedWorker::new(worker, placed)).collect();
     // A member that the roster does not name has no agent that answers.
@@ -146,7 +150,7 @@ fn of_running_server(
     server: &Server<'_>,
     leader: Option<&LocatedWorker<'_>>,
     workers: &[LocatedWorker<'_>],
-    placed: &[Placed<'_>],
+    placed: &Placements<'_>,
     witnesses: usize,
 ) -> Protection {
     let Some(forecast) = server.status.and_then(|status| status.forecast.as_ref()) else {
@@ -159,9 +163,7 @@ fn of_running_server(
     };
     causes.extend(successor(Way::PowerOff));
     let mut stays: BTreeMap<StayReason, Names> = BTreeMap::new();
-    for instance in
-        placed.iter().filter(|instance| instance.member == server.name && !instance.is_immovable())
-    {
+    for instance in placed.on(server.name).filter(|instance| !instance.is_immovable()) {
         let is_weighed = server.network_lease.is_some() && ways::is_past_valve(instance);
         if let Some(reason) = instance.stay_reason().filter(|reason| reason.is_temporary() && !is_weighed) {
             stays.entry(reason).or_default().0.push(instance.label());
@@ -186,6 +188,6 @@ fn of_running_server(
     let proofs = forecast.proofs.clone();
     let by_bmc = Protection { causes, proofs, spare: Vec::new() };
     let Some(lease) = &server.network_lease else { return by_bmc };
-    let own = placed.iter().filter(|instance| instance.member == server.name);
+    let own = placed.on(server.name);
     ways::weigh(by_bmc, (forecast, lease), successor(Way::Bar), own)
 }

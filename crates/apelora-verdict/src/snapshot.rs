@@ -50,26 +50,21 @@ pub struct StoredCluster {
 #[derive(Debug)]
 pub struct Snapshot {
     stored: StoredCluster,
-    /// The leader's status document, if this version has written it.
-    report: Option<StatusDocument>,
 }
 
 impl Snapshot {
-    /// Parses the status document. That of another version is left out.
+    /// Creates a snapshot from the rows.
     pub fn new(mut stored: StoredCluster) -> Self {
         for (_, report) in &mut stored.workers {
             // A worker reports less often than it acts on the switch.
             report.dry_run = report.never_acts || stored.lease.enabled == Some(false);
         }
-        let parse = |row: &StatusRow| serde_json::from_str::<StatusDocument>(&row.document).ok();
-        let report =
-            stored.status.as_ref().and_then(parse).filter(|report| report.version == apelora_status::VERSION);
-        Self { report, stored }
+        Self { stored }
     }
 
     /// Returns the leader's status document; `None` if no worker of this version has published one.
-    pub const fn report(&self) -> Option<&StatusDocument> {
-        self.report.as_ref()
+    pub fn report(&self) -> Option<&StatusDocument> {
+        self.stored.status.as_ref()?.document.parsed()
     }
 
     fn pass(&self) -> Option<&PassStatus> {
@@ -180,9 +175,9 @@ impl Snapshot {
 
     /// Whether a worker can be expected to publish its first pass soon, after a leader has failed or at the start.
     fn is_taking_over(&self) -> bool {
-        let age = if self.report.is_some() { self.pass_age() } else { self.report_age() };
+        let age = if self.report().is_some() { self.pass_age() } else { self.report_age() };
         let is_recent = age.is_some_and(|age| age <= 2 * PASS_AGE_MAX);
-        (self.report.is_none() && self.has_leader())
+        (self.report().is_none() && self.has_leader())
             || (is_recent && self.workers().any(|worker| worker.competes))
     }
 
@@ -241,7 +236,7 @@ impl Snapshot {
             );
         }
         let epoch = self.stored.lease.epoch.0;
-        let Some((row, report)) = self.stored.status.as_ref().zip(self.report.as_ref()) else {
+        let Some((row, report)) = self.stored.status.as_ref().zip(self.report()) else {
             return if has_leader {
                 format!("A worker has taken the lead (epoch {epoch}) and has not reported yet.")
             } else if self.stored.status.is_some() {
@@ -363,6 +358,7 @@ fn ago(age: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use apelora_fencing::ids::Epoch;
+    use apelora_status::leader_rows::PublishedDocument;
     use serde_json::json;
     use uuid::Uuid;
 
@@ -389,7 +385,12 @@ mod tests {
             expires_in: has_leader.then_some(Duration::from_secs(20)),
             enabled: None,
         };
-        let row = StatusRow { age, holder: HOLDER, epoch: Epoch(report_epoch), document: text.to_string() };
+        let row = StatusRow {
+            age,
+            holder: HOLDER,
+            epoch: Epoch(report_epoch),
+            document: PublishedDocument::new(text.to_string()),
+        };
         Snapshot::new(StoredCluster {
             members: BTreeMap::new(),
             lease,
@@ -476,7 +477,7 @@ mod tests {
     fn a_document_of_another_version_is_not_current() {
         let mut stored = snapshot(Duration::ZERO, Some(0), false, 3).stored;
         let row = stored.status.as_mut().unwrap();
-        row.document = row.document.replace(apelora_status::VERSION, "0.0.1");
+        row.document = PublishedDocument::new(row.document.text().replace(apelora_status::VERSION, "0.0.1"));
         let snapshot = Snapshot::new(stored);
         assert!(!snapshot.is_current() && snapshot.report().is_none());
         assert!(snapshot.leader().sentence.starts_with("No worker of this version has led yet"));

@@ -1,14 +1,14 @@
 //! Builds the cluster summary. What cannot be read now is unknown, whatever the last report said.
 
-use apelora_api::{ClusterSummary, LeaderState, QuorumSummary};
+use apelora_api::{Activity, ClusterSummary, LeaderState, QuorumSummary};
 use apelora_status::layout::Quorum;
 
 use crate::facts::{Facts, LeaderView};
-use crate::instances::Placed;
+use crate::instances::{Placed, Placements, has_activity};
 use crate::quorum::is_up;
 use crate::succession::{DatabaseNodes, LocatedWorker};
 
-pub(crate) fn summarize(facts: &Facts<'_>, placed: &[Placed<'_>]) -> ClusterSummary {
+pub(crate) fn summarize(facts: &Facts<'_>, placed: &Placements<'_>) -> ClusterSummary {
     let leader = if let LeaderView::Current(pass) = &facts.watch { pass.worker } else { None };
     let pass = facts.watch.usable();
     let voters = pass.and_then(|pass| pass.layout.incus_quorum.as_ref());
@@ -19,8 +19,16 @@ pub(crate) fn summarize(facts: &Facts<'_>, placed: &[Placed<'_>]) -> ClusterSumm
         incus_quorum: voters.map(|voters| incus_quorum(facts, voters)).unwrap_or_default(),
         database_quorum: database_quorum(facts, placed),
         servers_fenced: pass.map(|_| facts.members().filter(|server| server.is_off()).count()),
-        instances_down: pass.map(|_| placed.iter().filter(|instance| instance.is_down()).count()),
+        instances_down: pass.and_then(|_| instances_down(facts, placed)),
     }
+}
+
+/// `None` instead of zero if it is unknown what the instances of a failed server are doing.
+fn instances_down(facts: &Facts<'_>, placed: &Placements<'_>) -> Option<usize> {
+    let down = placed.iter().filter(|instance| instance.is_down()).count();
+    let mut on_failed =
+        facts.members().filter(|server| !server.is_up()).flat_map(|server| placed.on(server.name));
+    (down > 0 || !on_failed.any(|instance| has_activity(instance.status, Activity::Unknown))).then_some(down)
 }
 
 fn has_database_quorum(facts: &Facts<'_>) -> bool {

@@ -99,7 +99,7 @@ async fn read(call: &AllowedRequest) -> Result<Availability, ApiError> {
     let known_since = tracker.watched.map(|(first, _)| first.max(kept_since(&call.app, now)));
     let mut outages = Spans::default();
     each_outage(&call.app, tracker.open, None, year_ago, |outage| outages.add(outage)).await?;
-    let snapshot = call.app.snapshot().await?;
+    let snapshot = call.snapshot().await?;
     let listed = snapshot.cluster.report().into_iter().flat_map(|report| &report.members);
     let is_member = |it: &&MemberStatus| it.condition.state != MemberState::NotAMember;
     let members: Vec<_> = listed.filter(is_member).map(|status| status.member.as_str()).collect();

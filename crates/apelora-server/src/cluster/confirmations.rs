@@ -65,8 +65,8 @@ pub(super) async fn confirm_off(
     let incarnation = parse_incarnation(&body)?;
     let reason = parse_reason(&body)?;
     let although_it_reads_on = bool_field(&body, "although_it_reads_on")?;
-    let (snapshot, member) = members::find(&call.app, &name).await?;
-    if !although_it_reads_on && let Some(refusal) = conflict_if_running(&snapshot, &member, incarnation) {
+    let (snapshot, member) = members::find(&call, &name).await?;
+    if !although_it_reads_on && let Some(refusal) = conflict_if_running(snapshot, &member, incarnation) {
         return Err(refusal);
     }
     let confirmation =
@@ -208,7 +208,7 @@ pub(super) async fn report_restore(
     }
     let body = parse_body(&call, &["ended", "reason"])?;
     let report = RestoreReport { ended: bool_field(&body, "ended")?, reason: parse_reason(&body)? };
-    let ((_, member), stamp) = (members::find(&call.app, &name).await?, call.app.stamp());
+    let ((_, member), stamp) = (members::find(&call, &name).await?, call.app.stamp());
     let audited =
         call.app.store().audit_restore(&member, (report.ended, &report.reason), &operator, &stamp).await;
     audited.map_err(|error| database_error(&error, &member))?;
@@ -297,7 +297,7 @@ fn parse_incarnation(body: &Map<String, Value>) -> Result<Incarnation, ApiError>
 async fn member_and_reason(call: &AllowedRequest, name: &str) -> Result<(MemberName, String), ApiError> {
     call.request.query().deny_unknown(&[])?;
     let reason = parse_reason(&parse_body(call, &["reason"])?)?;
-    Ok((members::find(&call.app, name).await?.1, reason))
+    Ok((members::find(call, name).await?.1, reason))
 }
 
 /// Reads and validates the `reason` field of the request body.

@@ -10,6 +10,7 @@ use http::request::Parts;
 use serde::Serialize;
 use tracing::error;
 
+use super::snapshot::{ClusterSnapshot, SharedSnapshot};
 use crate::app::App;
 use crate::authorise::{RuleName, VisibleNodes};
 use crate::durability::Unconfirmed;
@@ -35,6 +36,14 @@ pub(super) struct AllowedRequest {
     pub(super) app: Arc<App>,
     pub(super) access: RouteAccess,
     authenticated: Arc<AuthenticatedRequest>,
+    snapshot: SharedSnapshot,
+}
+
+impl AllowedRequest {
+    /// Returns the request's one snapshot of the cluster.
+    pub(super) async fn snapshot(&self) -> Result<&ClusterSnapshot, ApiError> {
+        self.snapshot.get(&self.app).await
+    }
 }
 
 impl Deref for AllowedRequest {
@@ -58,7 +67,7 @@ impl FromRequestParts<Arc<App>> for AllowedRequest {
         };
         let last_known = if parts.method.is_safe() { app.last_known().await } else { None };
         let app = last_known.map_or_else(|| Arc::clone(app), Arc::new);
-        Ok(Self { app, access, authenticated })
+        Ok(Self { app, access, authenticated, snapshot: parts.extensions.get().cloned().unwrap_or_default() })
     }
 }
 

@@ -5,8 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use apelora_api::{
     BmcMapStatus, Check, Explanation, GuardOutcome, Instance, InstanceCounts, MapEntry, Member, MemberDetail,
-    MemberVerdict, Members, OpenFenceRecord, PowerLock, Proof, Reason, Recovery, ReportedPower, Status,
-    StoredProof,
+    MemberVerdict, Members, OpenFenceRecord, PowerLock, Proof, Reason, Recovery, ReportedPower, StoredProof,
 };
 use apelora_fencing::ids::MemberName;
 use apelora_maintenance::json::format_iso;
@@ -35,11 +34,11 @@ const RECENT_LIMIT: u32 = 5;
 )]
 pub(super) async fn list(call: AllowedRequest) -> Result<Json<Members>, ApiError> {
     call.request.query().deny_unknown(&[])?;
-    let snapshot = call.app.snapshot().await?;
+    let snapshot = call.snapshot().await?;
     Ok(Json(Members {
         leader: snapshot.cluster.leader(),
         map: snapshot.cluster.report().map(|report| BmcMapStatus::from(&report.map)),
-        members: all(&snapshot),
+        members: all(snapshot),
     }))
 }
 
@@ -83,9 +82,9 @@ pub(super) async fn show(
     Path(name): Path<String>,
 ) -> Result<Json<MemberDetail>, ApiError> {
     call.request.query().deny_unknown(&[])?;
-    let (snapshot, name) = find(&call.app, &name).await?;
-    let detail = member_detail(&call.app, &snapshot, &name).await?;
-    Ok(Json(MemberDetail { work_safety: work::safety(&snapshot, &name, &call.caller.user), ..detail }))
+    let (snapshot, name) = find(&call, &name).await?;
+    let detail = member_detail(&call.app, snapshot, &name).await?;
+    Ok(Json(MemberDetail { work_safety: work::safety(snapshot, &name, &call.caller.user), ..detail }))
 }
 
 /// Shows the latest decision about a member with its complete input.
@@ -100,25 +99,32 @@ pub(super) async fn explain(
     Path(name): Path<String>,
 ) -> Result<Json<Explanation>, ApiError> {
     call.request.query().deny_unknown(&[])?;
-    let (snapshot, name) = find(&call.app, &name).await?;
+    let (snapshot, name) = find(&call, &name).await?;
     Ok(Json(Explanation {
         leader: snapshot.cluster.leader(),
         member: name.to_string(),
         condition: condition::for_member(&snapshot.cluster, &name).into(),
-        judged: last_verdict(&snapshot, &name),
-        guards: guards(&snapshot, &name),
+        judged: last_verdict(snapshot, &name),
+        guards: guards(snapshot, &name),
         network_lease: snapshot.cluster.network_lease(&name),
         world: snapshot.cluster.world().map(|world| serde_json::json!(world)),
     }))
 }
 
-/// Reads a snapshot and checks that the member exists in it.
-pub(super) async fn find(app: &App, name: &str) -> Result<(ClusterSnapshot, MemberName), ApiError> {
+/// Returns the request's snapshot, and the member in it.
+pub(super) async fn find<'a>(
+    call: &'a AllowedRequest,
+    name: &str,
+) -> Result<(&'a ClusterSnapshot, MemberName), ApiError> {
+    let snapshot = call.snapshot().await?;
+    Ok((snapshot, known_name(snapshot, name)?))
+}
+
+pub(super) fn known_name(snapshot: &ClusterSnapshot, name: &str) -> Result<MemberName, ApiError> {
     let name = member_name(name)?;
-    let snapshot = app.snapshot().await?;
     let names = snapshot.cluster.member_names();
     if names.contains(&name) {
-        return Ok((snapshot, name));
+        return Ok(name);
     }
     let hint = similar_name(names, &name).map(|known| format!(" Did you mean {known}?")).unwrap_or_default();
     Err(ApiError::not_found(format!("Member {name} could not be found.{hint}")))
@@ -134,11 +140,10 @@ pub(super) fn similar_name<'a>(
 }
 
 pub(super) fn all(snapshot: &ClusterSnapshot) -> Vec<Member> {
-    let status = snapshot.status();
-    snapshot.cluster.member_names().into_iter().map(|name| member(snapshot, &status, name)).collect()
+    snapshot.cluster.member_names().into_iter().map(|name| member(snapshot, name)).collect()
 }
 
-fn member(snapshot: &ClusterSnapshot, status: &Status, name: &MemberName) -> Member {
+fn member(snapshot: &ClusterSnapshot, name: &MemberName) -> Member {
     let (stored, verdict) = (snapshot.stored_member(name), snapshot.cluster.verdict(name));
     let row = stored.map(|stored| stored.row.clone()).unwrap_or_default();
     Member {
@@ -171,7 +176,11 @@ fn member(snapshot: &ClusterSnapshot, status: &Status, name: &MemberName) -> Mem
         power_locks: snapshot.power_locks(name).iter().map(|lock| power_lock(snapshot, lock)).collect(),
         node_uuid: node_uuid(snapshot, name),
         instances: counts(verdict),
-        protected_by: status.server(name.as_str()).map(|it| it.protected_by.clone()).unwrap_or_default(),
+        protected_by: snapshot
+            .status()
+            .server(name.as_str())
+            .map(|it| it.protected_by.clone())
+            .unwrap_or_default(),
         network_lease: snapshot.cluster.network_lease(name),
     }
 }
@@ -273,7 +282,7 @@ async fn member_detail(
         None => None,
     };
     let recoveries = store.recoveries(Some(name)).await.map_err(store_error)?;
-    let inventory = store.inventory().await.map_err(store_error)?;
+    let inventory = store.inventory_of(Some(name)).await.map_err(store_error)?;
     let own = snapshot.node(name).cloned().unwrap_or_default();
     let node_remedy = match own.node {
         Some(_) => None,
@@ -281,7 +290,7 @@ async fn member_detail(
     };
     Ok(MemberDetail {
         leader: snapshot.cluster.leader(),
-        member: member(snapshot, &snapshot.status(), name),
+        member: member(snapshot, name),
         node_uuid: node_uuid(snapshot, name),
         hardware_uuid: snapshot.node(name).and_then(|node| node.hardware_uuid.clone()),
         named_node_uuid: snapshot.node(name).and_then(|node| node.mapped_uuid.clone()),
@@ -324,9 +333,9 @@ fn instances(
     let planned =
         snapshot.cluster.verdict(name).map(|verdict| verdict.instances.as_slice()).unwrap_or_default();
     // Only the verdict knows whether a plan would be carried out.
-    let judged = snapshot.judge(apelora_verdict::instances).instances;
-    let own = judged.iter().filter(|it| it.member == name.as_str());
-    let outlooks: BTreeMap<_, _> = own.map(|it| ((&it.project, &it.name), it.sentence.as_str())).collect();
+    let judged = snapshot.judge(|facts| apelora_verdict::instances(facts, Some(name))).instances;
+    let outlooks: BTreeMap<_, _> =
+        judged.iter().map(|it| ((&it.project, &it.name), it.sentence.as_str())).collect();
     let mut merged: Vec<Instance> = planned
         .iter()
         .map(|item| Instance {

@@ -29,4 +29,4 @@ mod work;
 pub(crate) use maintenance::list_for_page;
 pub(crate) use metrics::ClusterGauges;
 pub(crate) use routes::routes;
-pub(crate) use snapshot::ClusterSnapshot;
+pub(crate) use snapshot::{ClusterSnapshot, SharedSnapshot};

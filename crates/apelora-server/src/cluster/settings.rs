@@ -14,7 +14,7 @@ use crate::error::ApiError;
 )]
 pub(super) async fn show(call: AllowedRequest) -> Result<Json<Settings>, ApiError> {
     call.request.query().deny_unknown(&[])?;
-    let snapshot = call.app.snapshot().await?;
+    let snapshot = call.snapshot().await?;
     let report = snapshot.cluster.report();
     Ok(Json(Settings {
         leader: snapshot.cluster.leader(),

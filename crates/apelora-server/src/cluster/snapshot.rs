@@ -1,13 +1,15 @@
 //! Reads a [`Snapshot`] of the cluster from the database, along with the nodes and the notification targets.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 
-use apelora_api::HoldSummary;
+use apelora_api::{HoldSummary, Status};
 use apelora_fencing::ids::MemberName;
 use apelora_status::upkeep::Upkeep;
 use apelora_store::{EntryWithNode, FenceRecord, MemberDetails, MemberNode, RecordQuery, StoredTarget};
 use apelora_verdict::{Snapshot, StoredCluster};
 use time::PrimitiveDateTime;
+use tokio::sync::OnceCell;
 
 use crate::app::{App, store_error};
 use crate::error::ApiError;
@@ -28,6 +30,17 @@ pub(crate) struct ClusterSnapshot {
     holds: Option<HoldSummary>,
     /// The backups and certificates of this server's host.
     pub(super) upkeep: Upkeep,
+    pub(super) status: OnceLock<Status>,
+}
+
+/// The snapshot of one request, which is read when it is first needed. A page passes it on to its calls of the API.
+#[derive(Clone, Default)]
+pub(crate) struct SharedSnapshot(Arc<OnceCell<ClusterSnapshot>>);
+
+impl SharedSnapshot {
+    pub(crate) async fn get(&self, app: &App) -> Result<&ClusterSnapshot, ApiError> {
+        self.0.get_or_try_init(|| app.snapshot()).await
+    }
 }
 
 impl App {
@@ -56,7 +69,7 @@ impl App {
         let now = (has_end || has_dates).then(|| self.now());
         let has_majority = self.has_majority();
         // None of these ever goes away again, so the death of the last worker stays an alarm.
-        let has_cluster = lease.epoch.0 > 0
+        let has_cluster = !lease.host.is_empty()
             || row.is_some()
             || !stored.is_empty()
             || shared.is_some()
@@ -80,6 +93,7 @@ impl App {
             shared,
             holds,
             upkeep,
+            status: OnceLock::new(),
         })
     }
 
@@ -110,7 +124,7 @@ impl ClusterSnapshot {
     }
 
     /// Returns the targets of messages.
-    pub(super) fn targets(&self) -> &[StoredTarget] {
+    pub(crate) fn targets(&self) -> &[StoredTarget] {
         &self.targets
     }
 

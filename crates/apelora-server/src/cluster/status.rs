@@ -3,9 +3,9 @@
 use apelora_api::{Capacity, Instances, Status};
 use apelora_verdict::{Facts, Server};
 
-use super::extractors::{AllowedRequest, Json};
+use super::extractors::{AllowedRequest, Json, member_name};
 use super::snapshot::ClusterSnapshot;
-use crate::app::{App, store_error};
+use crate::app::store_error;
 use crate::error::ApiError;
 use crate::messages;
 
@@ -18,7 +18,7 @@ use crate::messages;
 )]
 pub(super) async fn show(call: AllowedRequest) -> Result<Json<Status>, ApiError> {
     call.request.query().deny_unknown(&[])?;
-    call.app.status().await.map(Json)
+    Ok(Json(call.snapshot().await?.status().clone()))
 }
 
 /// Lists all instances: where each is, and where it would go if its server failed.
@@ -26,11 +26,14 @@ pub(super) async fn show(call: AllowedRequest) -> Result<Json<Status>, ApiError>
     get,
     path = "/apelora/v1/instances",
     operation_id = "ListInstances",
+    params(("member" = Option<String>, Query, description = "Only the instances on this member")),
     responses((status = 200, description = "The instances", body = Instances))
 )]
 pub(super) async fn instances(call: AllowedRequest) -> Result<Json<Instances>, ApiError> {
-    call.request.query().deny_unknown(&[])?;
-    Ok(Json(call.app.snapshot().await?.judge(apelora_verdict::instances)))
+    let args = call.request.query();
+    args.deny_unknown(&["member"])?;
+    let member = args.text("member")?.map(member_name).transpose()?;
+    Ok(Json(call.snapshot().await?.judge(|facts| apelora_verdict::instances(facts, member.as_ref()))))
 }
 
 /// Shows the servers' memory, where the instances of each would go, and how much room is left.
@@ -42,30 +45,20 @@ pub(super) async fn instances(call: AllowedRequest) -> Result<Json<Instances>, A
 )]
 pub(super) async fn capacity(call: AllowedRequest) -> Result<Json<Capacity>, ApiError> {
     call.request.query().deny_unknown(&[])?;
-    let snapshot = call.app.snapshot().await?;
+    let snapshot = call.snapshot().await?;
     let inventory = call.app.store().inventory().await.map_err(store_error)?;
     let instances: Vec<_> = inventory.iter().map(|stored| &stored.instance).collect();
     let reading = snapshot.cluster.report().and_then(|report| report.capacity.as_ref());
-    Ok(Json(snapshot.judge(|facts| apelora_verdict::capacity(facts, reading, &instances))))
-}
-
-impl App {
-    /// Returns the verdict on the cluster.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
-    pub(crate) async fn status(&self) -> Result<Status, ApiError> {
-        Ok(self.snapshot().await?.status())
-    }
+    Ok(Json(snapshot.judge(|facts| apelora_verdict::capacity(facts, snapshot.status(), reading, &instances))))
 }
 
 impl ClusterSnapshot {
     /// Returns the verdict on the cluster, or on the holds of a site that has none.
-    pub(crate) fn status(&self) -> Status {
-        match self.holds_without_cluster() {
+    pub(crate) fn status(&self) -> &Status {
+        self.status.get_or_init(|| match self.holds_without_cluster() {
             Some(holds) => self.judge(|facts| apelora_verdict::verdict_on_holds(facts, holds.clone())),
             None => self.judge(apelora_verdict::verdict),
-        }
+        })
     }
 
     /// Calls `judge` with the facts of this snapshot.

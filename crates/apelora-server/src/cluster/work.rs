@@ -110,7 +110,8 @@ async fn safe_snapshot(app: &App, name: &str) -> Result<(ClusterSnapshot, Member
     let began = Instant::now();
     loop {
         let waited = began.elapsed();
-        let (snapshot, member) = with_own_deadline(members::find(app, name)).await?;
+        let snapshot = with_own_deadline(app.snapshot()).await?;
+        let member = members::known_name(&snapshot, name)?;
         let is_fresh = snapshot.cluster.list_age().is_some_and(|age| age < waited);
         let has_lost_leader = waited >= POLL_INTERVAL && !snapshot.cluster.leader().sees_members();
         if has_lost_leader || (waited >= PASS_WAIT && !is_fresh) {

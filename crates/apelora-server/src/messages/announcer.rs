@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use apelora_api::Status;
 use apelora_incidents::{failures, with_cluster_outages};
 use apelora_notify::{
     HOLD_BATCH, Input, Listener, Memory, Message, Outgoing, PROOF_BATCH, Proof, Recovery, RunningWindow,
@@ -17,6 +16,7 @@ use tokio::time::Instant;
 
 use super::{RoundError, is_heartbeat, message_id};
 use crate::app::App;
+use crate::cluster::ClusterSnapshot;
 
 /// How long after its end an incident can still be the subject of a message.
 const AFTERMATH_SECS: u64 = 1_200;
@@ -32,21 +32,21 @@ struct RecentIncident {
     has_ended: bool,
 }
 
-/// Queues the messages that are due. Returns the verdict.
+/// Queues the messages that are due. Returns the snapshot that it has judged.
 ///
 /// `worked_at` is the end of the latest round without an error.
 pub(super) async fn announce(
     app: &App,
     link: Option<&str>,
     worked_at: Instant,
-) -> Result<Status, RoundError> {
+) -> Result<ClusterSnapshot, RoundError> {
     // The memory is read first. If the decision is stored, its facts are therefore newer than the memory's.
     let AnnouncerState { now, version, memory, hold_events } =
         app.store().announcer_state(HOLD_BATCH).await?;
-    let targets = app.store().targets().await?;
     let newest = ProofQuery { limit: PROOF_BATCH, ..ProofQuery::default() };
     let proofs = app.store().proofs(&newest).await?;
-    let status = app.status().await.map_err(RoundError::Status)?;
+    let snapshot = app.snapshot().await.map_err(RoundError::Status)?;
+    let (status, targets) = (snapshot.status(), snapshot.targets());
 
     let listeners: Vec<Listener> = targets
         .iter()
@@ -54,7 +54,7 @@ pub(super) async fn announce(
         .map(|target| Listener { id: target.id.to_string(), everything: target.settings.everything })
         .collect();
     if listeners.is_empty() {
-        return Ok(status);
+        return Ok(snapshot);
     }
     let (mut keys, events): (Vec<_>, Vec<_>) =
         hold_events.into_iter().map(|stored| (stored.seq, (stored.at, stored.event))).unzip();
@@ -78,7 +78,7 @@ pub(super) async fn announce(
     let input = Input {
         now,
         stalled_for: worked_at.elapsed(),
-        status: &status,
+        status,
         hold_events: &events,
         ending_windows: &windows,
         is_beside_ironic: app.store().ironic_url().is_some(),
@@ -88,7 +88,7 @@ pub(super) async fn announce(
     };
     let announced = apelora_notify::announce(&memory, &input);
     if announced.memory == memory && announced.messages.is_empty() {
-        return Ok(status);
+        return Ok(snapshot);
     }
     if !announced.covers_hold_events {
         keys.clear();
@@ -117,7 +117,7 @@ pub(super) async fn announce(
     app.store()
         .announce(&Announcement { version, memory: announced.memory.to_json(), hold_events: keys, messages })
         .await?;
-    Ok(status)
+    Ok(snapshot)
 }
 
 /// Like [`recent_incidents`], but returns none if they cannot be read soon: a message matters more than its link.

@@ -66,17 +66,17 @@ async fn round(
         return Ok(());
     }
     // What is in the outbox goes out even if nothing new can be announced.
-    let status = announcer::announce(app, link, worked_at).await;
+    let snapshot = announcer::announce(app, link, worked_at).await;
     let targets = app.store().targets().await?;
     let failing: Vec<bool> =
         targets.iter().filter(|t| !is_heartbeat(t)).map(|target| target.failing).collect();
-    let may_beat = matches!(&status, Ok(status) if apelora_notify::may_beat(status, &failing));
+    let may_beat = matches!(&snapshot, Ok(it) if apelora_notify::may_beat(it.status(), &failing));
     for target in targets {
         if target.is_due && if is_heartbeat(&target) { may_beat } else { target.waiting > 0 } {
             deliveries.spawn(sender::deliver(Arc::clone(app), target));
         }
     }
-    status.map(drop)
+    snapshot.map(drop)
 }
 
 /// Whether the target is a heartbeat URL, which takes no messages.

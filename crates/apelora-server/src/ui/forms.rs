@@ -16,6 +16,7 @@ use tokio::time::sleep;
 use super::add_holds::add_to_node;
 use super::pages::{self, PageRequest, error_advice};
 use super::submissions::Repeatable;
+use crate::cluster::SharedSnapshot;
 use crate::error::{ApiError, Refusal};
 use crate::request_pipeline::{RESERVATION_ATTEMPTS, RESERVATION_RETRY_DELAY, with_own_deadline};
 use crate::response::Success;
@@ -78,6 +79,7 @@ pub(super) async fn respond<F>(
 where
     F: Future<Output = Result<Success, ApiError>>,
 {
+    page.snapshot = Some(SharedSnapshot::default());
     match result {
         Ok(None) if page.warning.get().is_none() => {
             let done = form.action().map(FormAction::as_str).unwrap_or_default();
@@ -249,7 +251,7 @@ async fn change_server(page: &PageRequest, form: &Form) -> FormResult {
             let confirmed: ConfirmedOff =
                 page.parse_response(page.change(Method::POST, &path, Some(&body)).await?)?;
             if !confirmed.warnings.is_empty() {
-                let text = format!("The server counts as off. {}", confirmed.warnings.join(" "));
+                let text = format!("Your confirmation was recorded. {}", confirmed.warnings.join(" "));
                 return Ok(Some(FlashMessage::warning(text)));
             }
         }

@@ -34,6 +34,7 @@ use super::submissions::Submissions;
 use super::{add_holds, forms, holds, incidents, node_search, settings, viewer};
 use crate::app::{App, PermittedChanges};
 use crate::authorise::{self, authorise};
+use crate::cluster::SharedSnapshot;
 use crate::error::ApiError;
 use crate::request::AuthenticatedRequest;
 use crate::request_pipeline::{self, Api};
@@ -111,6 +112,8 @@ pub(super) struct PageRequest {
     pub(super) form: Form,
     /// The warning of the API about a change that this request has made.
     pub(super) warning: OnceLock<&'static str>,
+    /// The snapshot that all parts of the page show. `None` while a form makes its changes.
+    pub(super) snapshot: Option<SharedSnapshot>,
 }
 
 impl FromRequestParts<Pages> for PageRequest {
@@ -121,7 +124,15 @@ impl FromRequestParts<Pages> for PageRequest {
             parts.extensions.get().cloned().ok_or_else(ApiError::internal)?;
         let query = Form::parse(request.request.uri.query().unwrap_or_default().as_bytes());
         let notice = FormAction::parse(query.get("done")).map(FlashMessage::success);
-        Ok(Self { pages: pages.clone(), request, notice, form: Form::default(), warning: OnceLock::new() })
+        let snapshot = parts.method.is_safe().then(SharedSnapshot::default);
+        Ok(Self {
+            pages: pages.clone(),
+            request,
+            notice,
+            form: Form::default(),
+            warning: OnceLock::new(),
+            snapshot,
+        })
     }
 }
 
@@ -149,7 +160,9 @@ impl PageRequest {
     }
 
     async fn send(&self, request: AuthenticatedRequest) -> Result<Success, ApiError> {
-        let Ok(response) = self.pages.apis.call(Arc::new(request).into_http(Extensions::new())).await;
+        let mut extensions = Extensions::new();
+        extensions.insert(self.snapshot.clone().unwrap_or_default());
+        let Ok(response) = self.pages.apis.call(Arc::new(request).into_http(extensions)).await;
         let outcome = request_pipeline::take_outcome(response);
         let error = match outcome {
             Ok(success) => {
@@ -216,7 +229,8 @@ impl PageRequest {
     }
 
     pub(super) async fn viewer(&self) -> Viewer {
-        viewer::with_verdict(&self.pages.app, self.plain_viewer()).await
+        viewer::with_verdict(&self.pages.app, &self.snapshot.clone().unwrap_or_default(), self.plain_viewer())
+            .await
     }
 }
 
@@ -306,7 +320,7 @@ pub(super) async fn server(page: PageRequest) -> Result<Success, ApiError> {
         None => Vec::new(),
     };
     let status: Status = page.get(STATUS_URL).await?;
-    let instances = page.get(INSTANCES_URL).await?;
+    let instances = page.get(&format!("{INSTANCES_URL}?member={name}")).await?;
     let incidents = page.optional_incidents(&format!("member={name}&limit=3")).await;
     let content = ServerPage {
         incidents: &incidents,

@@ -15,6 +15,7 @@ use http::request::Parts;
 use tokio::time::timeout;
 
 use super::viewer::{self, OPTIONAL_TIMEOUT};
+use crate::cluster::SharedSnapshot;
 use crate::request_pipeline::Api;
 
 pub(super) fn routes(api: &Arc<Api>) -> Router {
@@ -48,7 +49,10 @@ async fn search(State(api): State<Arc<Api>>, parts: Parts) -> Html<String> {
 /// Returns the reader of a document. One who is not logged in gets no navigation and no verdict.
 async fn reader(api: &Api, parts: &Parts) -> Viewer {
     match timeout(OPTIONAL_TIMEOUT, api.authenticate(parts)).await {
-        Ok(Ok(caller)) => viewer::with_verdict(&api.app, viewer::for_caller(&api.app, &caller)).await,
+        Ok(Ok(caller)) => {
+            viewer::with_verdict(&api.app, &SharedSnapshot::default(), viewer::for_caller(&api.app, &caller))
+                .await
+        }
         _ => Viewer::new("", Vec::new(), api.app.now()),
     }
 }

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use crate::app::App;
 use crate::auth::{Caller, CallerKind};
 use crate::authorise::{self, authorise};
+use crate::cluster::{ClusterSnapshot, SharedSnapshot};
 
 /// How long a page waits for what it can do without. Runbooks must open while the database hangs.
 pub(super) const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,10 +36,10 @@ pub(super) fn for_caller(app: &App, caller: &Caller) -> Viewer {
 }
 
 /// Adds the verdict for the browser's tab, if the viewer may see it.
-pub(super) async fn with_verdict(app: &App, viewer: Viewer) -> Viewer {
+pub(super) async fn with_verdict(app: &App, snapshot: &SharedSnapshot, viewer: Viewer) -> Viewer {
     if !viewer.sections.contains(&Section::Servers) {
         return viewer;
     }
-    let status = timeout(OPTIONAL_TIMEOUT, app.status()).await.ok().and_then(Result::ok);
-    viewer.with_verdict(status.as_ref())
+    let snapshot = timeout(OPTIONAL_TIMEOUT, snapshot.get(app)).await.ok().and_then(Result::ok);
+    viewer.with_verdict(snapshot.map(ClusterSnapshot::status))
 }

@@ -442,3 +442,13 @@ async fn settings_are_shown_with_their_source_and_without_secrets() {
         (&json!("s2: address: is also that of s1"), &json!([]))
     );
 }
+
+#[tokio::test]
+async fn a_restore_gives_no_cluster_to_a_site_that_only_has_holds() {
+    let lab = Lab::sqlite().await;
+    let at = time::macros::datetime!(2026-07-01 09:30:00);
+    let stamp = apelora_maintenance::Stamp::new(crate::lab::new_id(), crate::lab::new_id(), at, "h".into());
+    lab.store.record_restore(&stamp).await.unwrap();
+    let status = lab.get("/apelora/v1/status").await;
+    assert!(status["holds"].is_object() && status["needs_person"] == false, "{status}");
+}

@@ -272,7 +272,7 @@ async fn a_person_confirms_a_server_off() {
 
     // The confirmation succeeds, but the page shows a warning.
     let confirmed = send(&lab, path, &confirm("s2", true)).await.expect(200);
-    assert_contains(&confirmed.body, &["The server counts as off.", "no node is bound to member s2"]);
+    assert_contains(&confirmed.body, &["Your confirmation was recorded.", "no node is bound to member s2"]);
     assert_eq!(lab.get("/apelora/v1/members/s2").await["member"]["fenced"], true);
     let rows = lab.get("/apelora/v1/audit?action=cluster.member.confirmed_off").await;
     assert!(rows["audit"][0].to_string().contains("cables pulled"), "{rows}");

@@ -39,7 +39,7 @@ mod row_types;
 mod run_under_lease;
 mod sharing;
 mod shutdown_lock;
-mod status_tables;
+pub(crate) mod status_tables;
 mod switch;
 mod transaction;
 mod workers;

@@ -53,9 +53,10 @@ impl Store {
 
     /// Reads the latest status document. Returns `None` if none has been published.
     pub fn leader_status(&self) -> BoxFuture<'_, Result<Option<StatusRow>, StoreError>> {
-        Box::pin(
-            async move { Ok(status_tables::status(&mut self.reader().await?, self.clock_offset()).await?) },
-        )
+        Box::pin(async move {
+            Ok(status_tables::status(&mut self.reader().await?, self.document_cache(), self.clock_offset())
+                .await?)
+        })
     }
 
     /// Reads all stored members, sorted by name.
@@ -166,10 +167,18 @@ impl Store {
 
     /// Reads the inventory of all members, sorted by project and instance name.
     pub fn inventory(&self) -> BoxFuture<'_, Result<Vec<StoredInstance>, StoreError>> {
+        self.inventory_of(None)
+    }
+
+    /// Like [`Self::inventory`], for one member if it is given.
+    pub fn inventory_of<'a>(
+        &'a self,
+        member: Option<&'a MemberName>,
+    ) -> BoxFuture<'a, Result<Vec<StoredInstance>, StoreError>> {
         Box::pin(async move {
             let mut conn = self.reader().await?;
             let now = clock::read(&mut conn, self.clock_offset()).await?;
-            Ok(inventory::list(&mut conn, None, now).await?)
+            Ok(inventory::list(&mut conn, member, now).await?)
         })
     }
 }

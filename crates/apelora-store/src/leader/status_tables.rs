@@ -1,9 +1,11 @@
 //! The tables `apelora_leader_status`, `apelora_bmc_check` and `apelora_history_gap`.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use apelora_fencing::ids::{Epoch, HolderId, MemberName};
 use apelora_fencing::write::{Check, CheckFinding};
+use apelora_status::leader_rows::PublishedDocument;
 use sea_query::{Expr, ExprTrait, OnConflict, Query};
 
 use super::transaction::{LeaderTx, insert_row, to_i64, update};
@@ -21,10 +23,13 @@ pub(super) async fn set_status(
     (epoch, holder): (Epoch, HolderId),
     document: &str,
 ) -> Result<(), DbError> {
+    // Readers recognise a document by its time, so that must change however coarse the clock is.
+    let now = tx.now().0;
+    let at = Expr::case(Expr::col("at").between(now, now + 999), Expr::col("at").add(1)).finally(now);
     let values = [
         ("holder", holder.0.to_string().into()),
         ("epoch", to_i64(epoch.0).into()),
-        ("at", tx.now().0.into()),
+        ("at", at.into()),
         ("document", document.into()),
     ];
     update(tx.conn(), STATUS, ("id", 1.into()), values).await
@@ -37,23 +42,35 @@ pub(super) async fn published_at(conn: &mut Conn) -> Result<Option<DbTime>, DbEr
     Ok(rows.next().and_then(|mut row| row.opt_int()).map(DbTime))
 }
 
-/// Reads the status document; `None` if there is none yet.
-pub(super) async fn status(conn: &mut Conn, clock_offset: i64) -> Result<Option<StatusRow>, DbError> {
-    let engine = conn.engine();
+/// The status document that a store has read last, with its epoch and its time. It can have megabytes.
+#[derive(Debug, Default)]
+pub(crate) struct DocumentCache(Mutex<Option<(i64, i64, Arc<PublishedDocument>)>>);
+
+/// Reads the status row, and its document unless that is the cached one; `None` if there is none yet.
+pub(super) async fn status(
+    conn: &mut Conn,
+    cache: &DocumentCache,
+    clock_offset: i64,
+) -> Result<Option<StatusRow>, DbError> {
+    let lock = || cache.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let cached = lock().clone();
+    let (known_epoch, known_at) = cached.as_ref().map_or((0, 0), |(epoch, at, _)| (*epoch, *at));
+    let is_new = Expr::col("epoch").ne(known_epoch).or(Expr::col("at").ne(known_at));
     let select = Query::select()
-        .expr(engine.now(clock_offset))
-        .columns(["holder", "epoch", "at", "document"])
+        .expr(conn.engine().now(clock_offset))
+        .columns(["holder", "epoch", "at"])
+        .expr(Expr::case(is_new, Expr::col("document")))
         .from(STATUS)
         .and_where(Expr::col("id").eq(1))
         .and_where(Expr::col("epoch").gt(0))
         .take();
     let kinds = [CellKind::Int, CellKind::Text, CellKind::Int, CellKind::Int, CellKind::Text];
     let Some(mut row) = conn.fetch_rows(STATUS, &select, &kinds).await?.next() else { return Ok(None) };
-    let now = DbTime(row.int()?);
-    let holder = row.uuid()?;
-    let epoch = Epoch(row.count()?);
-    let age = now.since(DbTime(row.int()?));
-    Ok(Some(StatusRow { age, holder: HolderId(holder), epoch, document: row.text()? }))
+    let (now, holder, epoch, at) = (DbTime(row.int()?), HolderId(row.uuid()?), row.count()?, row.int()?);
+    let document = row.opt_text().map(PublishedDocument::new).or(cached.map(|(_, _, document)| document));
+    let document = document.ok_or_else(|| DbError::corrupt(format!("{STATUS}: there is no document")))?;
+    *lock() = Some((to_i64(epoch), at, Arc::clone(&document)));
+    Ok(Some(StatusRow { age: now.since(DbTime(at)), holder, epoch: Epoch(epoch), document }))
 }
 
 /// Returns the string that represents a BMC check result in the database.

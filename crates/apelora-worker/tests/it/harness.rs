@@ -185,7 +185,7 @@ impl Harness {
     /// Returns the latest status document.
     pub(crate) async fn latest_status(&self) -> Option<StatusDocument> {
         let row = self.store.leader_status().await.unwrap()?;
-        Some(serde_json::from_str(&row.document).unwrap())
+        Some(serde_json::from_str(row.document.text()).unwrap())
     }
 
     /// Waits until the status document meets a condition. Panics after ten minutes.

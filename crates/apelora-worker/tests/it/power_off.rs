@@ -27,7 +27,7 @@ async fn from_online_to_fenced() {
     // Wait until each BMC was checked.
     let latest_status = || async {
         let row = harness.store.leader_status().await.unwrap()?;
-        Some(serde_json::from_str::<StatusDocument>(&row.document).unwrap())
+        Some(serde_json::from_str::<StatusDocument>(row.document.text()).unwrap())
     };
     let all_read = async {
         loop {
@@ -77,7 +77,7 @@ async fn from_online_to_fenced() {
     let online = |notice: &Notice| matches!(notice, Notice::StatusChanged { member, status: Some(listed) } if member.as_str() == "s3" && listed.is_alive());
     worker.wait_for("s3 is back", online).await;
     assert_eq!(harness.site.power_offs(), 1);
-    let status = harness.store.leader_status().await.unwrap().unwrap().document;
+    let status = harness.store.leader_status().await.unwrap().unwrap().document.text().to_owned();
     let notice_text = worker.notice_text();
     worker.stop().await;
     let lease = harness.store.lease().await.unwrap();

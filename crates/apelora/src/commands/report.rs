@@ -140,7 +140,10 @@ fn parts(apelora: &Path, root: &Path) -> Vec<Part> {
     ] {
         let list = own(&format!("{list} --format json")).capture(false).text;
         let list = serde_json::from_str::<Value>(&list).unwrap_or_default();
-        for value in list[items].as_array().into_iter().flatten().filter_map(|item| item[field].as_str()) {
+        // Each explanation contains the whole cluster, and those of healthy members are alike.
+        let is_wanted = |(at, item): &(usize, &Value)| *at < 3 || item["condition"]["state"] != "healthy";
+        let items = list[items].as_array().into_iter().flatten().enumerate().filter(is_wanted);
+        for value in items.filter_map(|(_, item)| item[field].as_str()) {
             let mut part = own(&format!("{command} --"));
             part.title = format!("apelora {command} {value}");
             part.arguments.push(value.to_owned());

@@ -10,7 +10,7 @@ use apelora_api::Status;
 use apelora_fencing::memory_store::DbTime;
 use apelora_fencing::{Epoch, HolderId};
 use apelora_status::document::StatusDocument;
-use apelora_status::leader_rows::{LeaseState, StatusRow};
+use apelora_status::leader_rows::{LeaseState, PublishedDocument, StatusRow};
 use apelora_status::worker_report::{Host, REPORT_LIFETIME, WorkerReport};
 use apelora_verdict::{Snapshot, StoredCluster, verdict};
 
@@ -141,7 +141,9 @@ impl Night {
                 age: now.saturating_sub(status.at),
                 holder: status.holder,
                 epoch: status.epoch,
-                document: serde_json::to_string(&status.document).expect("a serialisable document"),
+                document: PublishedDocument::new(
+                    serde_json::to_string(&status.document).expect("a serialisable document"),
+                ),
             }),
             workers: reports.map(|(holder, (_, report))| (*holder, report.clone())).collect(),
             outages: self.outages.get_or_init(Default::default).clone(),

@@ -66,11 +66,19 @@ on_every_engine!(
         assert_eq!(store.leader_status().await.unwrap(), None);
         let leader = lead(&store).await;
         let document = "{\"worker\":\"w1\",\"text\":\"é😀\"}".repeat(10_000);
-        leader.publish("{}").await.unwrap();
+        for text in ["{}", "[]", "{}"] {
+            leader.publish(text).await.unwrap();
+            assert_eq!(store.leader_status().await.unwrap().unwrap().document.text(), text);
+        }
         assert_eq!(leader.publish(&document).await, Ok(Vec::new()));
         store.shift_clock(secs(7));
         let status = store.leader_status().await.unwrap().unwrap();
-        assert!(status.document == document && status.age >= secs(7) && status.age < secs(60));
+        assert!(status.document.text() == document && status.age >= secs(7) && status.age < secs(60));
+        let again = store.leader_status().await.unwrap().unwrap();
+        assert!(
+            std::sync::Arc::ptr_eq(&again.document, &status.document),
+            "an unchanged document is read once"
+        );
         assert_eq!((status.holder, status.epoch), (leader.holder(), leader.epoch()));
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_leader_status").await, 1);
 
