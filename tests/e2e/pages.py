@@ -229,7 +229,7 @@ def changes():
         page.get_by_label('Type the name').fill('s4')
         page.get_by_role('checkbox').check()
         page.get_by_role('button', name='s4 is off').click()
-        expect(page.locator('#notice')).to_contain_text('Your confirmation is recorded. The server is fenced')
+        expect(page.locator('#notice')).to_contain_text('Your confirmation was recorded.')
         # The browser itself reports the status of the refusal.
         equal([text for text in page.complaints if '400' not in text], [], 'complaints')
 

@@ -66,6 +66,8 @@ pub struct Situation<'a> {
     pub blocked_for: Option<Duration>,
     /// The record status of the member's power-off, if one is in progress.
     pub power_off: Option<RecordStatus>,
+    /// Whether this leader may have sent it a power-off in this failure.
+    pub was_sent: bool,
     /// Whether no power-off or bar of the member is in progress, and no power-off was sent in this failure.
     pub is_untouched: bool,
     /// Why the member's latest power-off ended without a proof.
@@ -516,7 +518,7 @@ impl Situation<'_> {
 
     fn describe_proven_off(&self, proof: &ProofRow) -> Condition {
         let ago = format_duration(proof.age + self.age);
-        let off = format!("fenced ({}) {ago} ago", ProofText::of(proof.kind).method);
+        let off = format!("fenced ({}) {ago} ago", ProofText::method(proof.kind, self.was_sent));
         let restarts = RestartSummary::from_instances(self.instances);
         let progress = |state| {
             let sentence = format!("{off}, {}", restarts.describe(&self.facts.name, proof.kind.is_cut_off()));

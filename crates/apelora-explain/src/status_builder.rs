@@ -218,6 +218,7 @@ impl StatusBuilder {
         let obstacle = recovery.obstacle(now, supervisor, name);
         let recovery = recovery.view(now, supervisor);
         let (instances, dry_run) = (instances(recovery, name), supervisor.is_dry_run());
+        let was_sent = self.switched.contains(name);
         let situation = Situation {
             world,
             facts: world.members.iter().find(|facts| facts.name == *name)?,
@@ -226,7 +227,8 @@ impl StatusBuilder {
             age: now.since(supervisor.decided_at()?),
             heartbeat: self.view.as_ref().and_then(|view| Some(view.listed(name)?.heartbeat?.age)),
             power_off: power_off.filter(|_| supervisor.is_switching_off(name)),
-            is_untouched: power_off.is_none() && !self.switched.contains(name),
+            was_sent,
+            is_untouched: power_off.is_none() && !was_sent,
             last_failure: self.failures.get(name).copied().filter(|it| *it != ReasonCode::DryRun || dry_run),
             retries: member.retries(),
             obstacle: obstacle.as_ref(),
@@ -251,7 +253,6 @@ impl StatusBuilder {
         };
         let (condition, is_flapping) = (situation.condition(), situation.is_flapping());
         let (sentence, guards) = (situation.decision(), situation.guards());
-        let was_sent = self.switched.contains(name);
         // A power-off may take effect after its member was listed as Online once more.
         let is_known_unsent = member.alive_at().is_some() && situation.facts.last_send.is_none();
         let power = |(at, power): &(BootTime, PowerState)| PowerStatus {

@@ -87,8 +87,8 @@ pub fn audit(viewer: &Viewer, trail: &AuditTrail, filter: &AuditFilter) -> Strin
                     a.button href=(filter.url(Section::Audit.url(), &[("marker", &last.seq.to_string())], false)) { "Older" }
                 }
                 @for (format, name) in FORMATS {
-                    a.button href=(filter.url("/ui/export/audit", &[("sort_dir", "desc"), ("format", format)], false)) {
-                        "Newest 1,000 as " (name)
+                    a.button download={ "audit." (format) } href=(filter.url("/ui/export/audit", &[("sort_dir", "desc"), ("format", format)], true)) {
+                        @if filter.get("marker").is_empty() { "Newest 1,000 as " } @else { "1,000 from here as " } (name)
                     }
                 }
             }
@@ -131,6 +131,11 @@ fn filter_form(filter: &AuditFilter) -> Markup {
     }
 }
 
+/// Whether `text` has `name` as a whole word.
+fn names(text: &str, name: &str) -> bool {
+    text.split_whitespace().any(|word| word.trim_end_matches([',', '.', ':', ';']) == name)
+}
+
 fn row_details(clock: PageTime, row: &AuditRow) -> Markup {
     let (text, subject) = (audit_text::describe(row), audit_text::subject(row));
     let evidence = row.evidence.as_ref().and_then(|evidence| serde_json::to_string_pretty(evidence).ok());
@@ -147,7 +152,7 @@ fn row_details(clock: PageTime, row: &AuditRow) -> Markup {
                 span.at { (clock.time_of_day(&row.at)) }
                 span {
                     (audit_text::outcome_badge(row))
-                    @if let Some((name, _)) = subject.as_ref().filter(|(name, _)| !text.contains(*name)) { (name) ": " }
+                    @if let Some((name, _)) = subject.as_ref().filter(|(name, _)| hold.is_some() || !names(&text, name)) { (name) ": " }
                     (audit_text::render(row, &text))
                 }
                 span.quiet { (user_text(audit_text::actor(row.actor()))) }

@@ -1,4 +1,4 @@
-//! What a person can do about a failed server at once: lock it, or open its BMC.
+//! What a person can do about a failed server at once: lock it, confirm that it is off, or open its BMC.
 
 use apelora_api::{Finding, FindingCode as Code, MapEntry, MemberDetail};
 use apelora_fencing::bmc_map::Provider;
@@ -8,6 +8,7 @@ use maud::{Markup, html};
 use crate::form::{FormAction, submit};
 use crate::layout::Viewer;
 use crate::lock_text;
+use crate::server::may_be_confirmed;
 use crate::text::{server_url, url_encode};
 
 /// The codes of the findings that say what has become of a failed server.
@@ -32,6 +33,9 @@ pub(crate) fn render(viewer: &Viewer, finding: &Finding, detail: &MemberDetail, 
                 (submit(FormAction::StartWork, "", &format!("Stop the countdown: lock {name}")))
                 p.whole.quiet { (lock_text::effect(member)) }
             }
+        }
+        @if finding.needs_person && may_be_confirmed(member) {
+            p { a href={ (server_url(name)) "#confirm" } { "Go to the manual confirmation of " (name) } }
         }
         @if let Some(url) = detail.mapped.as_ref().and_then(bmc_url) {
             p.bmc { a href=(url) rel="noreferrer" { "Open the BMC of " (name) } }

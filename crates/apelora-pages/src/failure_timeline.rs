@@ -1,7 +1,8 @@
 //! Renders the timeline of a server failure, with its evidence.
 
 use apelora_api::{
-    FenceRecord, Incident, IncidentStart, IncidentState, Instance, MemberDetail, Recovery, StoredProof,
+    FenceRecord, Incident, IncidentStart, IncidentState, Instance, MemberDetail, Recovery, ServerState,
+    StoredProof,
 };
 use apelora_fencing::Way;
 use apelora_fencing::proof_kind::ProofKind;
@@ -108,14 +109,21 @@ pub(crate) fn card(
 
 /// The latest power-off since the server was last online.
 fn current_record(detail: &MemberDetail) -> Option<&FenceRecord> {
-    detail.records.iter().find(|record| record.incarnation == detail.member.incarnation)
+    detail.records.iter().find(|record| record.incarnation == failed_incarnation(detail))
 }
 
-/// The proof that the server is off now.
+/// The proof that the server is off now. The stored rows can be a pass ahead of the state that the page shows.
 fn current_proof(detail: &MemberDetail) -> Option<&StoredProof> {
-    let is_current =
-        |proof: &&StoredProof| proof.incarnation == detail.member.incarnation && proof.voided.is_none();
-    detail.proofs.iter().find(is_current).filter(|_| detail.member.fenced)
+    let is_fenced = match detail.member.shown_state() {
+        ServerState::Unknown => detail.member.fenced,
+        state => state == ServerState::Fenced,
+    };
+    detail.proofs.first().filter(|_| is_fenced)
+}
+
+/// The incarnation whose failure the page shows. It is the previous one while the leader has not reported the return.
+fn failed_incarnation(detail: &MemberDetail) -> u64 {
+    current_proof(detail).map_or(detail.member.incarnation, |proof| proof.incarnation)
 }
 
 fn steps(clock: Stopwatch<'_>, detail: &MemberDetail) -> Vec<FailureStep> {
@@ -158,11 +166,15 @@ fn steps(clock: Stopwatch<'_>, detail: &MemberDetail) -> Vec<FailureStep> {
             steps.push(step(Pending, "Instances fail over", None));
         }
     }
-    let progress = if detail.member.fenced { NeedsPerson } else { Pending };
+    // Powering the server on would stop a failover that is in progress.
+    let is_restarting = steps.iter().any(|step| step.progress == StepProgress::InProgress);
+    let is_fenced = current_proof(detail).is_some();
+    let progress =
+        if is_fenced && !is_restarting && !detail.member.has_work_lock() { NeedsPerson } else { Pending };
     let runbook = html! { a href=(documents::url(REPAIR_RUNBOOK)) { "How to bring it back" } };
     let repair = if detail.member.is_cut_off() {
         "You repair it; it sends nothing until it has rebooted"
-    } else if detail.member.fenced {
+    } else if is_fenced {
         "You repair it and power it on"
     } else {
         "You repair it"
@@ -173,7 +185,7 @@ fn steps(clock: Stopwatch<'_>, detail: &MemberDetail) -> Vec<FailureStep> {
 
 /// Whether one of the latest attempts in this failure has sent a power-off, or may have.
 fn may_have_been_switched_off(detail: &MemberDetail) -> bool {
-    let mut own = detail.records.iter().filter(|record| record.incarnation == detail.member.incarnation);
+    let mut own = detail.records.iter().filter(|record| record.incarnation == failed_incarnation(detail));
     own.any(|record| match record.way() {
         Way::PowerOff => record.sent == Some(true),
         Way::Bar => false,
@@ -209,7 +221,7 @@ fn fencing_step(detail: &MemberDetail) -> FailureStep {
 fn restarts(detail: &MemberDetail) -> impl Iterator<Item = (&Instance, &Recovery)> {
     let all = detail.instances.iter().filter_map(|instance| Some((instance, instance.recovery.as_ref()?)));
     all.filter(|(instance, restart)| {
-        restart.incarnation == detail.member.incarnation
+        restart.incarnation == failed_incarnation(detail)
             && restart.step != RestartStep::Stays
             && !has_plan(instance, PlanKind::Stay)
     })
@@ -265,8 +277,7 @@ fn restart_step(clock: Stopwatch<'_>, detail: &MemberDetail) -> FailureStep {
     let will_move = |instance| has_plan(instance, PlanKind::Restart) || has_plan(instance, PlanKind::Move);
     let can_move = detail.instances.iter().any(will_move);
     // The first restart is recorded a few seconds after the server is proven off.
-    let is_expected =
-        state == MemberState::RestartingElsewhere || (state != MemberState::ProvenOff && can_move);
+    let is_expected = state == MemberState::RestartingElsewhere || can_move;
     let needs_person = detail.member.condition.needs_person;
     match (done, total) {
         // A person may be needed only for the instances that cannot move.
@@ -282,6 +293,9 @@ fn restart_step(clock: Stopwatch<'_>, detail: &MemberDetail) -> FailureStep {
         }
         _ if needs_person => step(StepProgress::Stuck, "Restarts are waiting", note),
         (_, 0) if is_expected => step(StepProgress::InProgress, "Instances fail over", None),
+        (_, 0) if detail.instances.iter().any(|instance| has_plan(instance, PlanKind::Stay)) => {
+            step(StepProgress::Done, "No instance can fail over", None)
+        }
         (_, 0) => step(StepProgress::Done, "No instance had to restart", None),
         _ => step(StepProgress::InProgress, "Instances fail over", note),
     }
@@ -292,7 +306,7 @@ fn evidence(clock: PageTime, detail: &MemberDetail) -> Option<Markup> {
     let member = &detail.member;
     // An attempt that is still open has no result yet, so the one before it counts.
     let has_ended =
-        |record: &&FenceRecord| record.incarnation == member.incarnation && record.final_at.is_some();
+        |record: &&FenceRecord| record.incarnation == failed_incarnation(detail) && record.final_at.is_some();
     let record = detail.records.iter().find(has_ended)?;
     let protocol = protocol_name(&record.provider);
     if record.status != RecordStatus::Fenced

@@ -89,26 +89,21 @@ impl FormAction {
         name.parse().ok()
     }
 
+    /// It reports only the action. The state may have changed again while the notice is shown.
     const fn success_message(self) -> &'static str {
         match self {
             Self::Add => "The hold was added.",
             Self::Amend => "The hold was changed.",
             Self::Release => "Released.",
             Self::Cancel => "The window was cancelled.",
-            Self::ConfirmOff => {
-                "Your confirmation is recorded. The server is fenced, and this page shows which instances restart."
-            }
-            Self::Trust => "The BMC is trusted again.",
-            Self::EndBoot => "The server no longer counts as booting, so it may be powered off.",
-            Self::Dismiss => "The warning is dismissed.",
-            Self::StartWork => "The server is locked. Apelora does not power it off before you end the work.",
-            Self::EndWork => {
-                "The work has ended. Once no power lock is left, Apelora may act on a failure of the server."
-            }
-            Self::Enable => "HA is enabled. The leading worker follows with its next pass.",
-            Self::Disable => {
-                "HA is disabled. No power-off and no restart begins, and a failure requires manual action."
-            }
+            Self::ConfirmOff => "Your confirmation was recorded.",
+            Self::Trust => "You trusted the BMC again.",
+            Self::EndBoot => "You ended the wait for its boot.",
+            Self::Dismiss => "You dismissed the warning.",
+            Self::StartWork => "You set a power lock.",
+            Self::EndWork => "You released the power lock.",
+            Self::Enable => "You enabled HA.",
+            Self::Disable => "You disabled HA.",
             Self::AddTarget => "The target was added. Its row shows whether the first notification arrives.",
             Self::RemoveTarget => "The target was removed, with the notifications that waited for it.",
             Self::TestTarget => "The target has accepted the test notification.",

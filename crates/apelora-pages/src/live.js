@@ -9,6 +9,8 @@ const RETRY_MS = 5000;
 const HIDDEN_MS = 30000;
 /** How long a page that has sent a form waits for the answer, before it updates itself and sends forms again. */
 const SENDING_MS = 10000;
+/** For how long the notice of a successful action outlasts updates. */
+const NOTICE_MS = 10000;
 const DAY_MS = 86400000;
 
 const live = document.getElementById("live");
@@ -141,12 +143,17 @@ function showIfOutdated(kept, fresh) {
 /**
  * Patches `old` to match `fresh`. Unchanged elements keep their focus, selection and typed text.
  * Elements are matched by id, others by position. Those with `data-keep` stay as they are, and so does a form
- * in use that would otherwise act on something else.
+ * in use that would otherwise act on something else. Their parts with `data-live` are updated all the same.
  */
 function update(old, fresh) {
   if (old.isEqualNode(fresh)) return;
   const isReviewed = old.nodeName === "FORM" && isInUse(old) && subjectOf(old) !== subjectOf(fresh);
-  if (isReviewed || old.dataset?.keep !== undefined) return showIfOutdated(old, fresh);
+  if (isReviewed || old.dataset?.keep !== undefined) {
+    for (const part of old.querySelectorAll("[data-live]")) {
+      update(part, fresh.querySelector?.(`#${part.id}`) ?? part.cloneNode());
+    }
+    return showIfOutdated(old, fresh);
+  }
   if (old.nodeName !== fresh.nodeName || old.id !== fresh.id) return void old.replaceWith(fresh);
   if (old.nodeType !== Node.ELEMENT_NODE) return void (old.data = fresh.data);
   for (const { name } of [...old.attributes]) {
@@ -293,6 +300,7 @@ if (live) {
   showLiveStatus(true);
   listen();
   document.addEventListener("visibilitychange", listen);
+  setTimeout(() => document.querySelector("#notice.fine")?.removeAttribute("data-keep"), NOTICE_MS);
   setInterval(() => showAges(document), 1000);
   setInterval(() => document.hidden && refresh(), HIDDEN_MS);
 }

@@ -50,7 +50,7 @@ pub struct ServerPage<'a> {
     pub status: &'a Status,
     /// The member.
     pub detail: &'a MemberDetail,
-    /// The instances of the whole cluster.
+    /// Its instances.
     pub instances: &'a Instances,
     /// The holds of the member's node. Empty if the user may not read them.
     pub holds: &'a [MaintenanceEntry],
@@ -87,7 +87,7 @@ pub fn server(viewer: &Viewer, page: &ServerPage<'_>, permissions: &ServerPermis
         }
         @if may_confirm && !member.held { (confirmation_card(viewer, detail)) }
         @if !permissions.confirm_off && may_be_confirmed(member) && !member.held {
-            section.card {
+            section #confirm.card {
                 h2 { "Call an administrator" }
                 p { "Your account may not confirm that " (member.name) " is off." }
             }
@@ -160,7 +160,7 @@ fn headline(status: &Status, detail: &MemberDetail) -> Headline {
 }
 
 /// Whether the server's instances can restart only after an operator confirms that the server is off.
-fn may_be_confirmed(member: &Member) -> bool {
+pub(crate) fn may_be_confirmed(member: &Member) -> bool {
     let no_power_off_pending =
         matches!(member.condition.state, MemberState::NotProvenOff | MemberState::Locked)
             || (member.condition.state == MemberState::Silent && !member.condition.will_be_switched_off);
@@ -341,7 +341,7 @@ fn work_safety(status: &Status, detail: &MemberDetail) -> Markup {
     };
     let is_shown = |it: &&Objection| it.code != ObjectionCode::OtherLock && it.code != ObjectionCode::Failed;
     html! {
-        div #work-safety {
+        div #work-safety data-live {
             @for objection in safety.objections.iter().filter(is_shown) {
                 p { (badge(Tone::Wrong, "Warning")) " " (prose(&objection.sentence)) }
             }

@@ -168,6 +168,14 @@ impl Condition {
         Self::new(MemberState::ProvenOff, sentence)
     }
 
+    /// Describes a silent member whose power lock is newer than the leader's latest pass.
+    pub fn just_locked(needs_person: bool) -> Self {
+        let sentence = "offline; it has just been locked, so Apelora does not power it off".to_owned();
+        Self::new(MemberState::Locked, sentence)
+            .with_reason(apelora_fencing::ReasonCode::PowerLocked.as_str())
+            .with_needs_person(needs_person)
+    }
+
     /// Describes a stored member that the cluster no longer lists.
     pub fn removed() -> Self {
         Self::new(MemberState::NotAMember, "not a member of the cluster any more".to_owned())

@@ -22,7 +22,13 @@ pub fn for_member(snapshot: &Snapshot, name: &MemberName) -> Condition {
     if !snapshot.is_current() {
         return Condition::outdated(last, snapshot.pass_age());
     }
-    last.cloned().unwrap_or_else(Condition::removed)
+    let last = last.cloned().unwrap_or_else(Condition::removed);
+    // The permit's transaction checks the lock, so the countdown has ended although the leader still reports it.
+    let is_locked = snapshot.member_row(name).is_some_and(MemberRow::is_locked);
+    if is_locked && last.state == MemberState::Silent && last.will_be_switched_off {
+        return Condition::just_locked(last.needs_person);
+    }
+    last
 }
 
 /// Whether the member is proven off.

@@ -75,7 +75,7 @@ fn method(state: ServerState, server: &Server<'_>) -> Option<String> {
         ServerState::BeingFenced => ProofKind::PowerOff,
         _ => return None,
     };
-    let method = ProofText::of(kind).method;
+    let method = ProofText::method(kind, state == ServerState::BeingFenced || server.was_sent_power_off());
     Some(match &server.confirmed_by {
         Some(user) if kind.rules().is_persons_word => format!("{method} by {}", quotable(user)),
         _ => method.to_owned(),

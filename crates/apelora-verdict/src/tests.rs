@@ -467,7 +467,7 @@ fn an_instance_without_room_is_a_risk_and_one_on_a_local_disk_is_a_note() {
         cluster.verdict().servers[2].why_unprotected.as_deref(),
         Some("no other server has room for db1")
     );
-    let listed = cluster.judge(None, instances).instances;
+    let listed = cluster.judge(None, |facts| instances(facts, None)).instances;
     let protected: Vec<_> = listed.iter().map(|instance| (&*instance.name, instance.protected)).collect();
     assert_eq!(protected, [("cache", false), ("db1", false), ("old", false), ("web", true)]);
 }
@@ -489,7 +489,7 @@ fn after_a_failure_each_instance_is_named_and_counted_once() {
     cluster.assert(
         2,
         true,
-        "s3 is fenced (BMC power-off). db2 and queue run again. cache and licence are down until you power on s3. No \
+        "s3 is fenced (BMC reads Off). db2 and queue run again. cache and licence are down until you power on s3. No \
          other server is protected.",
     );
     let status = cluster.verdict();
@@ -502,7 +502,7 @@ fn after_a_failure_each_instance_is_named_and_counted_once() {
     cluster.assert(
         1,
         true,
-        "s3 is fenced (BMC power-off). db2 and queue run again. No other server is protected.",
+        "s3 is fenced (BMC reads Off). db2 and queue run again. No other server is protected.",
     );
 }
 
@@ -515,7 +515,7 @@ fn a_failure_that_apelora_handles_is_down_and_needs_nobody() {
         ..instance("web", "s3")
     };
     cluster.fail("s3", MemberState::RestartingElsewhere, false).status.instances = vec![web];
-    cluster.assert(2, false, "s3 is fenced (BMC power-off). web is being restarted.");
+    cluster.assert(2, false, "s3 is fenced (BMC reads Off). web is being restarted.");
     cluster.member("s3").status.instances[0].step = None;
     cluster.member("s3").status.condition = condition(MemberState::NotProvenOff, true);
     cluster.assert(2, true, "s3 is offline and not fenced. web is down. Action required.");
@@ -637,7 +637,7 @@ fn without_a_view_of_the_cluster_nothing_is_protected() {
     {
         let status = cluster.judge(Some(watch.clone()), verdict);
         assert_eq!((status.level.exit_code(), status.protected, status.needs_person), (exit_code, 0, true));
-        assert!(!cluster.judge(Some(watch), instances).current);
+        assert!(!cluster.judge(Some(watch), |facts| instances(facts, None)).current);
     }
 }
 

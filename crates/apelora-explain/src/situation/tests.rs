@@ -25,6 +25,7 @@ struct MemberCase {
     retries: Retries,
     power_off: Option<RecordStatus>,
     is_untouched: bool,
+    absence: Absence,
     failed: Option<ReasonCode>,
     /// Overrides the result of the first guard.
     refusal: Option<ReasonCode>,
@@ -73,6 +74,7 @@ impl MemberCase {
             heartbeat: None,
             power_off: None,
             is_untouched: false,
+            absence: Absence::default(),
             failed: None,
             retries: Retries::None,
             refusal: None,
@@ -140,9 +142,10 @@ impl MemberCase {
             age: self.age,
             heartbeat: self.heartbeat,
             power_off: self.power_off,
+            was_sent: !self.is_untouched,
             is_untouched: self.is_untouched,
             last_failure: self.failed,
-            absence: Absence::default(),
+            absence: self.absence,
             needs_restore: false,
             blocked_for: None,
             retries: self.retries,
@@ -359,6 +362,29 @@ fn it_may_be_booting() {
     assert!(
         awaited.contains("the whole cluster was down") && awaited.ends_with("`apelora member end-boot s4`")
     );
+}
+
+#[test]
+fn a_server_that_stays_off_after_a_site_outage_needs_no_action_while_it_is_read() {
+    let mut case = MemberCase::new("Offline").with_instance("web", None, Some("s1"), "It moves.");
+    (case.facts().boot_left, case.row.boot, case.heartbeat) =
+        (Some(secs(1_140)), Boot::Awaited, Some(secs(400)));
+    for (watched_for, reads_on_for, needs_person) in
+        [(20, None, false), (20, Some(secs(5)), true), (180, None, true)]
+    {
+        case.absence = Absence { watched_for: secs(watched_for), reads_on_for, ..Absence::default() };
+        assert_eq!(case.condition().needs_person, needs_person, "{watched_for} s, {reads_on_for:?}");
+    }
+    case.absence = Absence::default();
+    case.check =
+        Some(CheckStatus { age_ms: 0, reason: Some(ReasonCode::BmcUnreachable), detail: String::new() });
+    assert!(case.condition().needs_person);
+}
+
+#[test]
+fn a_power_off_is_named_only_if_one_was_sent() {
+    let case = MemberCase { is_untouched: true, ..MemberCase::new("Offline").proven(ProofKind::PowerOff) };
+    assert!(case.condition().sentence.starts_with("fenced (BMC reads Off) 40 s ago"));
 }
 
 #[test]

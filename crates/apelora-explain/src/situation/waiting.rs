@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::ListedStatus;
+use apelora_fencing::decide::Action;
 use apelora_fencing::stored_rows::Boot;
 use apelora_fencing::wait::{FLAPPING_FAILURES, FLAPPING_TIME, Wait};
 use apelora_status::document::{InstanceStatus, PlanKind};
@@ -92,6 +93,15 @@ impl Situation<'_> {
         self.absence.off_for >= TIME_TO_CALL && !self.instances.iter().any(could_move)
     }
 
+    /// Whether its BMC is being read for a proof, and has neither failed nor read On.
+    fn may_stay_off(&self) -> bool {
+        self.verdict.action == Action::Watch
+            && !self.dry_run
+            && self.row.is_some_and(|row| row.boot == Boot::Awaited)
+            && self.absence.reads_on_for.is_none()
+            && self.check.is_none_or(|check| check.reason.is_none())
+    }
+
     /// Returns what a member in `state` waits for, and for how long it has.
     fn wait(&self, state: MemberState) -> Option<(Wait, Duration)> {
         let (silent_for, has_waiting) = (self.silent_for(), self.has_waiting_instances());
@@ -107,6 +117,10 @@ impl Situation<'_> {
                 Wait::Proof,
                 unplanned_for.min(self.absence.watched_for).saturating_sub(self.world.fence_after),
             )),
+            // The readings that fence it began only with this leader, for example after a site outage.
+            MemberState::Booting if has_waiting && !self.is_repaired() && self.may_stay_off() => {
+                Some((Wait::Boot, unplanned_for.min(self.absence.watched_for)))
+            }
             MemberState::Booting | MemberState::BeingSwitchedOff if has_waiting && !self.is_repaired() => {
                 Some((Wait::Boot, unplanned_for))
             }

@@ -18,9 +18,10 @@ fn the_audit_page_keeps_its_filters() {
     save_and_check("audit.html", &page);
     for text in [
         "/ui/audit?member=s2&amp;outcome=refused&amp;marker=6\"",
-        "/ui/export/audit?member=s2&amp;outcome=refused&amp;sort_dir=desc&amp;format=csv\"",
-        "/ui/export/audit?member=s2&amp;outcome=refused&amp;sort_dir=desc&amp;format=json\"",
+        "/ui/export/audit?member=s2&amp;outcome=refused&amp;marker=9&amp;sort_dir=desc&amp;format=csv\"",
+        "/ui/export/audit?member=s2&amp;outcome=refused&amp;marker=9&amp;sort_dir=desc&amp;format=json\"",
         "s2 was not switched off. The BMC could not be reached",
+        "download=\"audit.json\"",
         "Hold added.",
         "<input type=\"datetime-local\" name=\"from\"",
     ] {

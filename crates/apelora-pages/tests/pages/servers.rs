@@ -1,7 +1,9 @@
 //! The Servers page.
 
 use apelora_api::AuditTrail;
+use apelora_fencing::recovery::RestartStep;
 use apelora_pages::{ServersPage, TimelineSpan, failures, servers};
+use apelora_status::condition::MemberState;
 use serde_json::json;
 
 use crate::samples::{
@@ -48,7 +50,7 @@ fn the_servers_page_tells_a_failure() {
             "1 instance; shop/licence cannot move",
             "Still offline after the grace period",
             "2 of 3 running again",
-            "You repair it and power it on<span class=\"unseen\"> (action required)",
+            "You repair it and power it on<span class=\"unseen\"> (to come)",
             "s3: offline, for 100 s, until 60 min ago",
             "s3: fenced, for 60 min",
             "Evidence: its Redfish BMC answered for hardware",
@@ -56,6 +58,35 @@ fn the_servers_page_tells_a_failure() {
         ],
     );
     assert_eq!(page.matches(">Protected<").count(), 1);
+}
+
+#[test]
+fn the_steps_of_a_failure_follow_the_shown_state() {
+    let page = |change: fn(&mut apelora_api::MemberDetail)| {
+        let mut detail = failed_server();
+        detail.member.condition.state = MemberState::ProvenOff;
+        change(&mut detail);
+        let members = cluster(vec![detail.member.clone()]);
+        let status = status(&members.members, "down", "", &[finding("not_proven_off", "down", true, "s3")]);
+        let failures = &[apelora_pages::FailedServer { detail, may_lock: true }];
+        servers(&viewer(), &ServersPage { failures, ..servers_page(&status, &members) })
+    };
+    let just_confirmed = page(|it| it.instances.iter_mut().for_each(|instance| instance.recovery = None));
+    assert_shows(
+        &just_confirmed,
+        &["now-at\">Instances fail over", "to-come\">You repair it and power it on"],
+    );
+    let restarted = page(|it| {
+        it.instances.retain(|it| it.recovery.as_ref().is_some_and(|it| it.step == RestartStep::Done));
+    });
+    assert_shows(&restarted, &["yours\">You repair it and power it on"]);
+    let just_back = page(|it| (it.member.fenced, it.member.incarnation) = (false, 4));
+    assert_shows(&just_back, &["Its BMC reads Off", "2 of 3 running again"]);
+    let not_fenced = page(|it| {
+        it.member.condition.state = MemberState::NotProvenOff;
+        (it.member.fenced, it.member.online, it.member.status) = (false, false, None);
+    });
+    assert_shows(&not_fenced, &["stuck\">Not fenced", "href=\"/ui/servers/s3#confirm\""]);
 }
 
 #[test]

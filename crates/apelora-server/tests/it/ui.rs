@@ -88,6 +88,14 @@ async fn pages_show_what_the_api_knows() {
         assert!(page.contains("Servers fenced: "), "{path}: {page}");
         assert!(page.contains("href=\"/ui/instances\""), "{path}: {page}");
     }
+    let own = lab.get("/apelora/v1/instances?member=s3").await;
+    assert_eq!(
+        Vec::from_iter(own["instances"].as_array().unwrap().iter().map(|it| &it["name"])),
+        ["vm-of-s3"]
+    );
+    lab.entry("rack1-n1", "operator_hold", "swap cable with rack1-n10").await;
+    let audit = open(&lab, "/ui/audit").await.body;
+    assert_eq!(audit.matches("<span>rack1-n1: ").count(), 2, "{audit}");
     let found = open(&lab, "/ui/instances?text=of-s3").await.expect(200).body;
     assert!(found.contains("vm-of-s3") && !found.contains("vm-of-s1"), "{found}");
     for (path, status, title) in [

@@ -18,11 +18,16 @@ pub struct ProofText {
 }
 
 impl ProofText {
+    /// The fencing method of a member. It names a power-off only if one `was_sent`: the server may have lost power.
+    pub fn method(kind: ProofKind, was_sent: bool) -> &'static str {
+        if kind == ProofKind::PowerOff && was_sent { "BMC power-off" } else { Self::of(kind).method }
+    }
+
     /// Returns the wording of `kind`.
     pub const fn of(kind: ProofKind) -> Self {
         match kind {
             ProofKind::PowerOff => {
-                Self { evidence: "its BMC reads Off", source: "its BMC", method: "BMC power-off" }
+                Self { evidence: "its BMC reads Off", source: "its BMC", method: "BMC reads Off" }
             }
             ProofKind::LeaseDead => Self {
                 evidence: "its storage lease is dead",

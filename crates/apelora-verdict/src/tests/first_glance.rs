@@ -23,12 +23,12 @@ fn the_title_is_a_complete_summary_and_names_no_instance() {
     let brief = cluster.verdict().brief;
     assert_eq!(
         (&*brief.title, brief.restarted),
-        ("s3 is fenced (BMC power-off). 2 instances are down. Action required.", vec!["db".to_owned()])
+        ("s3 is fenced (BMC reads Off). 2 instances are down. Action required.", vec!["db".to_owned()])
     );
     cluster.fail("s2", MemberState::NotProvenOff, true);
     assert_eq!(
         cluster.verdict().title(),
-        "s2 is offline and not fenced. s3 is fenced (BMC power-off). 2 instances are down. Action required."
+        "s2 is offline and not fenced. s3 is fenced (BMC reads Off). 2 instances are down. Action required."
     );
     cluster.fail("s1", MemberState::NotProvenOff, true);
     assert_eq!(cluster.verdict().title(), "3 servers have failed. 2 instances are down. Action required.");
@@ -124,7 +124,7 @@ fn capacity_with(
         ..Instance::new("default", &format!("i{i}"), "s3".into())
     };
     let inventory: Vec<_> = limits_gib.iter().enumerate().map(stored).collect();
-    cluster.judge(None, |facts| capacity(facts, Some(&reading), &Vec::from_iter(&inventory)))
+    cluster.judge(None, |facts| capacity(facts, &verdict(facts), Some(&reading), &Vec::from_iter(&inventory)))
 }
 
 #[test]
@@ -194,8 +194,19 @@ fn capacity_has_no_plan_from_an_outdated_report() {
     for (watch, is_handled) in
         [(LeaderView::Stale(String::new()), Some(false)), (LeaderView::Unknown(String::new()), None)]
     {
-        let capacity = cluster.judge(Some(watch), |facts| capacity(facts, Some(&Capacity::default()), &[]));
+        let capacity = cluster
+            .judge(Some(watch), |facts| capacity(facts, &verdict(facts), Some(&Capacity::default()), &[]));
         assert_eq!((capacity.handles_failure, capacity.current), (is_handled, false));
         assert_eq!(capacity.servers[2].restarts, []);
     }
+}
+
+#[test]
+fn an_offline_server_and_its_instances_are_not_said_to_be_off() {
+    let mut cluster = Cluster::new();
+    let unseen = InstanceStatus { activity: Some(Activity::Unknown), ..instance("db", "s3") };
+    cluster.fail("s3", MemberState::NotProvenOff, true).status.instances = vec![unseen];
+    assert_eq!(cluster.judge(None, verdict).summary.unwrap().instances_down, None);
+    let capacity = capacity_with(&cluster, [Some(20); 4], true, &[]);
+    assert_eq!(capacity.servers[2].unknown_because.as_deref(), Some("offline and not fenced"));
 }

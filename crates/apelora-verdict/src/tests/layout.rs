@@ -41,7 +41,7 @@ fn an_unmanaged_nic_is_a_risk_only_for_its_own_instance() {
         Some(ON_PROFILE),
     );
     assert_eq!((cluster.verdict().level, cluster.verdict().protected), (Level::AtRisk, 3));
-    let listed = cluster.judge(None, instances).instances;
+    let listed = cluster.judge(None, |facts| instances(facts, None)).instances;
     let named = |name| listed.iter().find(|it| it.name == name).unwrap();
     assert!(
         named("db").protected && !named("web").protected && named("web").sentence.contains("eth0 on br0")

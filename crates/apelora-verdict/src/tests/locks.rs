@@ -34,14 +34,14 @@ fn an_instance_that_waits_for_the_repair_stays_down_under_a_lock() {
     cluster.assert(
         2,
         true,
-        "s2 is fenced (BMC power-off). cache is down until you power on s2. No other server is protected.",
+        "s2 is fenced (BMC reads Off). cache is down until you power on s2. No other server is protected.",
     );
 }
 
 #[test]
 fn a_repair_for_which_nothing_waits_calls_nobody() {
     let cluster = locked_after_failure(MemberState::ProvenOff, None);
-    cluster.assert(1, false, "s2 is fenced (BMC power-off). No other server is protected.");
+    cluster.assert(1, false, "s2 is fenced (BMC reads Off). No other server is protected.");
     locked_after_failure(MemberState::Locked, None).assert(1, false, "s2 is offline and locked.");
 }
 
@@ -73,7 +73,7 @@ fn a_lock_and_its_end_count_before_the_leader_has_seen_them() {
 #[test]
 fn the_plan_of_a_locked_server_is_no_promise() {
     let cluster = locked_after_failure(MemberState::Locked, Some(instance("web", "s2")));
-    let listed = cluster.judge(None, instances).instances;
+    let listed = cluster.judge(None, |facts| instances(facts, None)).instances;
     assert_eq!(listed[0].sentence, "It would move. But s2 must be fenced first.");
 }
 

@@ -211,7 +211,7 @@ fn an_instance_past_the_valve_needs_a_bmc() {
     assert_eq!(cluster.findings(), ["bypasses_valve s3", "needs_bmc s2"]);
     assert_eq!(cluster.verdict().servers[1].past_valve, ["db-s2"]);
     let unprotected = |cluster: &Cluster| {
-        let all = cluster.judge(None, instances).instances.into_iter();
+        let all = cluster.judge(None, |facts| instances(facts, None)).instances.into_iter();
         all.filter(|it| !it.protected).map(|it| it.name).collect::<Vec<_>>()
     };
     assert_eq!(unprotected(&cluster), ["db-s3"]);

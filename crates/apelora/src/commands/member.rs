@@ -8,7 +8,7 @@ use apelora_client::api::{
     MemberDetail, MemberVerdict, ServerStatus, Status, StoredProof,
 };
 use apelora_fencing::{ReasonCode, Way};
-use apelora_status::text::{ProofText, ReasonText as _};
+use apelora_status::text::ReasonText as _;
 use apelora_status::time::format_duration;
 use serde_json::Value;
 
@@ -85,9 +85,7 @@ fn judged_status(decision: &MemberVerdict) -> &str {
 
 fn fenced_text(member: &Member) -> String {
     match &member.proof {
-        Some(proof) if member.fenced => {
-            format!("{}, {}", ProofText::of(proof.kind).method, ago(proof.age_secs))
-        }
+        Some(proof) if member.fenced => format!("yes, {}", ago(proof.age_secs)),
         _ => "no".to_owned(),
     }
 }

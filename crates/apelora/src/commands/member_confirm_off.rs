@@ -86,7 +86,6 @@ fn summary(detail: &MemberDetail) -> String {
         ("member", member.name.clone()),
         ("incarnation", member.incarnation.to_string()),
         ("status", status_text(member)),
-        ("last Online", member.last_online_secs.map_or_else(|| "never".to_owned(), ago)),
         ("last BMC reading", bmc),
     ];
     if let Some(record) = detail.records.first() {

@@ -112,6 +112,7 @@ fn report(age: Duration) -> StatusDocument {
     for (member, facts) in members.iter_mut().zip(&world.members) {
         let situation = Situation {
             has_storage_lease: false,
+            was_sent: false,
             is_untouched: false,
             product: apelora_status::Product::Incus,
             world: &world,
@@ -476,7 +477,8 @@ fn a_person_at_a_terminal_types_the_name() {
             }
             prompt
         };
-        assert!(read_prompt("How do you know that it is off? ").contains("last Online"));
+        let summary = read_prompt("How do you know that it is off? ");
+        assert!(summary.contains("last BMC reading") && !summary.contains("last Online"), "{summary}");
         person.write_all(b"seen dark\n").unwrap();
         read_prompt("confirm: ");
         person.write_all(typed.as_bytes()).unwrap();

@@ -37,7 +37,13 @@ enum Claim {
 }
 
 /// The words that make a claim.
-const PHRASES: [(&str, Claim); 22] = [
+const PHRASES: [(&str, Claim); 28] = [
+    (" is fenced (BMC reads Off).", Claim::Off),
+    (" are fenced (BMC reads Off).", Claim::Off),
+    (": fenced (BMC reads Off) ", Claim::Off),
+    (" is fenced (BMC power-off).", Claim::WasSentPowerOff),
+    (" are fenced (BMC power-off).", Claim::WasSentPowerOff),
+    (": fenced (BMC power-off) ", Claim::WasSentPowerOff),
     (" is fenced (BMC power-off).", Claim::Off),
     (" are fenced (BMC power-off).", Claim::Off),
     (" fenced (storage lease)", Claim::Off),
