@@ -85,8 +85,10 @@ def acknowledged_write(lab, host):
 
 def shut_down_in_order(lab, order):
     """The last two hosts acknowledge a write that the others lack."""
-    for host in order[:-2]:
+    for stopped, host in enumerate(order[:-2], 1):
         lab.stop_cleanly(host)
+        # The next stop would cost the others their quorum if they still counted this host.
+        wait_until_works(lab, order[stopped:], 60)
     acknowledged_write(lab, order[-1])
     for host in order[-2:]:
         lab.stop_cleanly(host)
