@@ -212,6 +212,8 @@ async fn a_bmc_without_mains_reads_off_or_is_gone() {
         site.heal(member).unwrap();
         assert!(site.cluster().has_power(member).unwrap());
     }
+    // The BMC's own task opens the port again.
+    tokio::task::yield_now().await;
     assert_eq!(open_redfish(&site, "c").await.unwrap().read(deadline()).await.unwrap().power, PowerState::On);
     let mut d = open_ipmi(&site, "d").await.unwrap();
     assert_eq!(read_ipmi_power(&site, "d", &mut d).await.unwrap(), apelora_ipmi::PowerState::On);
