@@ -19,8 +19,13 @@ pub struct ProofText {
 
 impl ProofText {
     /// The fencing method of a member. It names a power-off only if one `was_sent`: the server may have lost power.
-    pub fn method(kind: ProofKind, was_sent: bool) -> &'static str {
-        if kind == ProofKind::PowerOff && was_sent { "BMC power-off" } else { Self::of(kind).method }
+    pub const fn method(kind: ProofKind, was_sent: bool) -> &'static str {
+        match kind {
+            ProofKind::PowerOff if was_sent => "BMC power-off",
+            ProofKind::PowerOff | ProofKind::LeaseDead | ProofKind::Person | ProofKind::CutOff => {
+                Self::of(kind).method
+            }
+        }
     }
 
     /// Returns the wording of `kind`.
