@@ -52,15 +52,12 @@ fn member(now: BootTime, supervisor: &Supervisor, name: &MemberName) -> MemberSa
 /// What the member's agent has reported about its valve in a recent round.
 fn valve(now: BootTime, supervisor: &Supervisor, name: &MemberName) -> Option<ValveSample> {
     let (began, round) = supervisor.round(now)?;
-    let report = round.report(name.as_str())?;
-    Some(match report.valve {
-        Valve::Closed => ValveSample::Closed,
-        // A barred valve never opens, and the incident has the bar.
-        Valve::Barred => return None,
-        _ => ValveSample::Open {
-            closure: report.own.closure,
-            clock: report.quote.at.saturating_add(now.since(began)),
-        },
+    // A barred valve never opens, and the incident has the bar.
+    let report = round.report(name.as_str()).filter(|report| report.valve != Valve::Barred)?;
+    Some(ValveSample {
+        is_closed: report.valve == Valve::Closed,
+        closure: report.own.closure,
+        clock: report.quote.at.saturating_add(now.since(began)),
     })
 }
 

@@ -21,8 +21,8 @@ pub(super) struct Hindsight {
     boot_search: Option<BootSearch>,
     /// When its valve was last reported open, or the member was first seen.
     open_at: UnixTime,
-    /// Whether its valve has been reported closed since then.
-    was_closed: bool,
+    /// When its valve closed at the earliest, if it has been reported closed since then.
+    closed_at: Option<UnixTime>,
     /// The number and the agent's second of the latest closure that was handled.
     closure: Option<(u64, u64)>,
 }
@@ -38,6 +38,10 @@ struct BootSearch {
 pub(super) struct PastDowntime {
     pub(super) server: ServerDowntime,
     pub(super) is_planned: bool,
+}
+
+const fn key(closure: Closure) -> (u64, u64) {
+    (closure.number, closure.from.as_secs())
 }
 
 fn found_later(from: UnixTime, until: UnixTime) -> ServerDowntime {
@@ -77,7 +81,10 @@ impl Hindsight {
         is_away: bool,
     ) -> impl Iterator<Item = PastDowntime> + use<> {
         self.is_planned = member.is_planned;
-        self.was_closed |= member.valve == Some(ValveSample::Closed);
+        if let Some(valve) = member.valve.filter(|valve| valve.is_closed && self.closed_at.is_none()) {
+            self.closed_at =
+                Some(self.new_closure(time, last_gap, valve).map_or(self.earliest(), |it| it.from));
+        }
         self.boot_search.take_if(|search| time.now() > search.gap.until + BOOT_SEARCH_SECS);
         // Until then, the downtime may be the beginning of an absence.
         let is_up = matches!(member.liveness, Liveness::Up(_));
@@ -85,6 +92,29 @@ impl Hindsight {
         let closure = if is_up || is_away { self.closure(time, last_gap, member) } else { None };
         self.boot_search.take_if(|_| is_away && is_up);
         boot.into_iter().chain(closure)
+    }
+
+    /// The time before which the valve was open. That report may have been older than its sample.
+    const fn earliest(&self) -> UnixTime {
+        self.open_at.saturating_sub(apelora_lease::QUOTE_VALID.as_secs())
+    }
+
+    /// Returns the times of the reported closure, unless it has been handled.
+    fn new_closure(
+        &self,
+        time: SampleTime,
+        last_gap: Option<Gap>,
+        valve: ValveSample,
+    ) -> Option<ClosedValve> {
+        let Closure { number, from, until } = valve.closure.filter(|it| Some(key(*it)) != self.closure)?;
+        let from = time.start(valve.clock.saturating_sub(from));
+        let has_missed_one = match number {
+            // An agent that was unheard through a gap and beyond may have restarted, and counts anew.
+            1 => last_gap.is_some_and(|gap| self.open_at <= gap.from && gap.until <= from),
+            _ => self.closure.is_none_or(|(last, _)| number != last + 1),
+        };
+        let from = if has_missed_one { self.earliest() } else { from.max(self.earliest()) };
+        Some(ClosedValve { from, until: time.end(valve.clock.saturating_sub(until)) })
     }
 
     fn boot(&mut self, time: SampleTime, member: &MemberSample) -> Option<PastDowntime> {
@@ -107,28 +137,12 @@ impl Hindsight {
         last_gap: Option<Gap>,
         member: &MemberSample,
     ) -> Option<PastDowntime> {
-        let Some(ValveSample::Open { closure, clock }) = member.valve else { return None };
-        let key = |it: Closure| (it.number, it.from.as_secs());
-        let known = std::mem::replace(&mut self.closure, closure.map(key));
-        let was_closed = std::mem::take(&mut self.was_closed);
-        // That report may have been older than its sample.
-        let open_at = std::mem::replace(&mut self.open_at, time.now());
-        let earliest = open_at.saturating_sub(apelora_lease::QUOTE_VALID.as_secs());
-        let valve = match closure.filter(|it| Some(key(*it)) != known) {
-            Some(Closure { number, from, until }) => {
-                let from = time.start(clock.saturating_sub(from));
-                let has_missed_one = match number {
-                    // An agent that was unheard through a gap and beyond may have restarted, and counts anew.
-                    1 => last_gap.is_some_and(|gap| open_at <= gap.from && gap.until <= from),
-                    _ => known.is_none_or(|(last, _)| number != last + 1),
-                };
-                let from = if has_missed_one { earliest } else { from };
-                ClosedValve { from: from.max(earliest), until: time.end(clock.saturating_sub(until)) }
-            }
-            // An older or restarted agent remembers nothing.
-            None if was_closed => ClosedValve { from: earliest, until: time.now() + 1 },
-            None => return None,
-        };
+        let open = member.valve.filter(|valve| !valve.is_closed)?;
+        // An agent that has restarted, as after a bar, remembers nothing.
+        let forgotten = self.closed_at.take().map(|from| ClosedValve { from, until: time.now() + 1 });
+        let valve = self.new_closure(time, last_gap, open).or(forgotten);
+        (self.open_at, self.closure) = (time.now(), open.closure.map(key));
+        let valve = valve?;
         // Without watching, the last sign of life is the last renewal of its lease.
         let unwatched = last_gap.filter(|gap| valve.from < gap.until);
         let seen_at = unwatched.map_or(valve.from, |gap| gap.from.saturating_sub(OFFLINE_THRESHOLD_SECS));

@@ -36,16 +36,13 @@ pub struct MemberSample {
 
 /// What a lease agent reports about its valve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ValveSample {
-    /// The member sends nothing.
-    Closed,
-    /// The valve is open or gone.
-    Open {
-        /// The latest closure that the agent remembers.
-        closure: Option<Closure>,
-        /// The time of the sample by the agent's clock.
-        clock: Time,
-    },
+pub struct ValveSample {
+    /// Whether the member sends nothing. Otherwise the valve is open or gone.
+    pub is_closed: bool,
+    /// The latest closure that the agent remembers, which may last.
+    pub closure: Option<Closure>,
+    /// The time of the sample by the agent's clock.
+    pub clock: Time,
 }
 
 /// Whether a member runs.

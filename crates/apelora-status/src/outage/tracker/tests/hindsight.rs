@@ -10,7 +10,7 @@ impl Cluster {
     fn tell(&mut self, at: UnixTime, members: usize, (number, from, until): (u64, u64, u64)) {
         let closure = Some(Closure { number, from: secs(from), until: secs(until) });
         for member in &mut self.sample.members[..members] {
-            member.valve = Some(ValveSample::Open { closure, clock: secs(at) });
+            member.valve = Some(ValveSample { is_closed: false, closure, clock: secs(at) });
         }
         self.now = at;
         self.advance();
@@ -115,9 +115,9 @@ fn a_closure_from_before_the_records_is_ignored() {
 #[test]
 fn the_closure_of_an_older_agent_is_limited_by_the_reports_around_it() {
     let mut cluster = Cluster::new();
-    cluster.sample.members[0].valve = Some(ValveSample::Closed);
+    cluster.sample.members[0].valve = Some(ValveSample { is_closed: true, closure: None, clock: secs(2) });
     cluster.at(1_005, UP, RUNS);
-    cluster.sample.members[0].valve = Some(ValveSample::Open { closure: None, clock: secs(7) });
+    cluster.sample.members[0].valve = Some(ValveSample { is_closed: false, closure: None, clock: secs(7) });
     cluster.at(1_010, UP, RUNS);
     assert_eq!(cluster.valves(), [(995, 1_011)]);
 }
@@ -188,4 +188,24 @@ fn ended_cluster_outage_is_recent_for_fifteen_minutes() {
     let mut unwatched = Cluster::new();
     unwatched.uptimes(1_200, None);
     assert_eq!(unwatched.tracker.recent_cluster_outage(), None, "a stopped worker is no outage");
+}
+
+#[test]
+fn reboot_of_an_isolated_member_keeps_the_times_of_its_incident() {
+    let mut cluster = Cluster::new();
+    cluster.tell(1_010, 1, (1, 1_003, 1_007));
+    cluster.sample.members[0].valve = None;
+    cluster.at(1_040, silent(25), RunState::Unseen);
+    // The network is repaired, and the agent reports once before it learns of the bar.
+    let closure = Some(Closure { number: 2, from: secs(1_055), until: secs(1_100) });
+    cluster.at(1_090, silent(75), RunState::Unseen);
+    cluster.sample.members[0].valve = Some(ValveSample { is_closed: true, closure, clock: secs(1_100) });
+    cluster.at(1_100, silent(85), RunState::Unseen);
+    cluster.sample.members[0].valve = None;
+    cluster.at(1_290, silent(275), RunState::Unseen);
+    cluster.sample.members[0].valve = Some(ValveSample { is_closed: false, closure: None, clock: secs(5) });
+    cluster.at(1_300, UP, RUNS);
+    let server = cluster.ended()[1].server.as_ref().unwrap();
+    assert_eq!((server.from, server.is_estimated), (1_015, false));
+    assert_eq!(server.valve, Some(ClosedValve { from: 1_055, until: 1_301 }));
 }
