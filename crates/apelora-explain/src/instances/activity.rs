@@ -164,7 +164,7 @@ pub(crate) fn instance_samples(recovery: RecoveryView<'_>) -> Vec<InstanceSample
             Activity::Down | Activity::Unknown if has_run => RunState::Unseen,
             Activity::Down | Activity::Unknown => RunState::Waiting,
         };
-        Some(InstanceSample { id: id.clone(), member: member.clone(), state })
+        Some(InstanceSample { id: id.clone(), member: member.clone(), state, is_moved: entry.is_moved })
     };
     recovery.instances().filter_map(sample).collect()
 }

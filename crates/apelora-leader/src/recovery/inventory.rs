@@ -82,6 +82,8 @@ pub(super) struct Entry {
     ran_at: Option<BootTime>,
     /// When the latest answer that showed it running was requested. Unlike `ran_at`, it is never a guess.
     pub(super) seen_running_at: Option<BootTime>,
+    /// Whether it has changed its member since it was last seen running. No decision reads this.
+    pub(super) is_moved: bool,
     /// Since when every answer has shown it running on its present member.
     pub(super) running_since: Option<BootTime>,
     /// Whether the settings have changed and were not read again since. A start often follows a creation or a move.
@@ -177,6 +179,8 @@ impl Entry {
             InstanceState::Stopped if self.stop.is_none() => self.seen_running_at = None,
             _ => {}
         }
+        let has_moved = self.is_moved || self.member().is_some_and(|before| before != member);
+        self.is_moved = has_moved && state != InstanceState::Running && self.seen_running_at.is_some();
     }
 }
 
@@ -497,5 +501,19 @@ mod tests {
         let states =
             [InstanceState::Running, InstanceState::Error, InstanceState::Stopped, InstanceState::Error];
         assert_eq!(states.map(&mut see), [Some(ran_at), Some(ran_at), None, None]);
+    }
+
+    #[test]
+    fn instance_counts_as_moved_until_it_runs() {
+        let (at, mut entry) = (BootTime::default(), Entry::default());
+        let see = |(member, state): (&str, _)| {
+            entry.stop = Some(Stop::new(at, at));
+            entry.follow_run(at, at, &member.into(), state);
+            entry.settings = Some(Arc::new(Instance::new("default", "db", member.into())));
+            entry.is_moved
+        };
+        let (runs, stopped) = (InstanceState::Running, InstanceState::Stopped);
+        let sightings = [("s1", runs), ("s1", stopped), ("s2", stopped), ("s2", stopped), ("s2", runs)];
+        assert_eq!(sightings.map(see), [false, false, true, true, false]);
     }
 }

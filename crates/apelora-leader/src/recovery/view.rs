@@ -43,6 +43,8 @@ pub struct InstanceView<'a> {
     pub is_error_new: bool,
     /// When the latest answer that showed it running was requested.
     pub seen_running_at: Option<BootTime>,
+    /// Whether it has changed its member since then.
+    pub is_moved: bool,
     /// Since when every answer has shown it running on its present member.
     pub running_since: Option<BootTime>,
 }
@@ -115,6 +117,7 @@ impl<'a> RecoveryView<'a> {
             is_start_in_doubt: entry.is_start_in_doubt(),
             is_error_new: entry.is_error_new(),
             seen_running_at: entry.seen_running_at,
+            is_moved: entry.is_moved,
             running_since: entry.running_since,
         }
     }

@@ -31,7 +31,12 @@ async fn publish(worker: &FakeWorker, is_s2_away: bool, is_planned: bool, state:
     let location = if matches!(state, RunState::Running(_)) { "s1" } else { "s2" };
     let sample = Sample {
         members: vec![member("s1", up), member("s2", if is_s2_away { away } else { up })],
-        instances: vec![InstanceSample { id: InstanceId::new("shop", WEB), member: location.into(), state }],
+        instances: vec![InstanceSample {
+            id: InstanceId::new("shop", WEB),
+            member: location.into(),
+            state,
+            is_moved: false,
+        }],
         ..Sample::default()
     };
     worker.publish_with_sample(&report(&[("s1", "Online"), ("s2", "Online")]), &sample).await;
@@ -232,7 +237,12 @@ async fn an_outage_of_the_cluster_is_one_incident_and_is_exported() {
     let booted =
         |name: &str| MemberSample { name: name.into(), liveness, is_planned: false, uptime, valve: None };
     for (state, lasting_count) in [(RunState::Interrupted(None), 2), (RUNS, 0)] {
-        let instances = vec![InstanceSample { id: InstanceId::new("=1+1", WEB), member: "s1".into(), state }];
+        let instances = vec![InstanceSample {
+            id: InstanceId::new("=1+1", WEB),
+            member: "s1".into(),
+            state,
+            is_moved: false,
+        }];
         let sample = Sample { members: vec![booted("s1"), booted("s2")], instances, ..Sample::default() };
         worker.publish_with_sample(&report(&[("s1", "Online"), ("s2", "Online")]), &sample).await;
         let list = lab.get(&format!("{INCIDENTS}?open=true")).await;

@@ -19,6 +19,12 @@ pub struct Sample {
     pub is_evacuating: bool,
 }
 
+impl Sample {
+    pub(super) fn instance(&self, id: &InstanceId) -> Option<&InstanceSample> {
+        self.instances.binary_search_by(|it| it.id.cmp(id)).ok().map(|index| &self.instances[index])
+    }
+}
+
 /// One member of a [`Sample`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberSample {
@@ -81,6 +87,8 @@ pub struct InstanceSample {
     pub member: MemberName,
     /// Whether it runs.
     pub state: RunState,
+    /// Whether it last ran on another member.
+    pub is_moved: bool,
 }
 
 /// Whether an instance runs.

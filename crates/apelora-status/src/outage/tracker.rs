@@ -157,6 +157,7 @@ impl OutageTracker {
         self.last_gap = between_samples.or(self.last_gap);
         let members: BTreeMap<_, _> = sample.members.iter().map(|member| (&member.name, member)).collect();
 
+        self.follow_moves(time, sample, &members);
         let silent: Vec<_> =
             sample.members.iter().filter_map(|member| self.begin_absence(time, previous, member)).collect();
         self.follow_doubts(time, sample);
@@ -187,6 +188,32 @@ impl OutageTracker {
 
     fn is_away(&self, member: &MemberName) -> bool {
         self.open.iter().any(|outage| outage.member == *member && outage.is_server_away())
+    }
+
+    /// Counts a recent stop on a running member as planned once the instance has moved: only an operator does that.
+    fn follow_moves(
+        &mut self,
+        time: SampleTime,
+        sample: &Sample,
+        members: &BTreeMap<&MemberName, &MemberSample>,
+    ) {
+        let mut moved = Vec::new();
+        for Outage { member, server, cause, instances, .. } in &mut self.open {
+            let is_up = members.get(member).is_some_and(|it| matches!(it.liveness, Liveness::Up(_)));
+            if is_up && server.is_none() && *cause == Cause::Unplanned {
+                let has_moved = |it: &mut InstanceDowntime| {
+                    it.end.is_none()
+                        && time.now() < it.from + AUTOSTART_SECS
+                        && sample.instance(&it.id()).is_some_and(|now| now.member != *member)
+                };
+                moved.extend(instances.extract_if(.., has_moved).map(|it| (member.clone(), it)));
+            }
+        }
+        self.open.retain(|it| it.server.is_some() || !it.instances.is_empty());
+        for (member, instance) in moved {
+            let index = self.outage_without_absence(time, &member, true);
+            self.open[index].instances.push(instance);
+        }
     }
 
     fn follow_doubts(&mut self, time: SampleTime, sample: &Sample) {
@@ -324,7 +351,7 @@ impl OutageTracker {
         let down = self.instances_down();
         let may_be_down =
             |it: &&InstanceSample| matches!(it.state, RunState::Interrupted(_) | RunState::Unseen);
-        for InstanceSample { id, member, state } in sample.instances.iter().filter(may_be_down) {
+        for InstanceSample { id, member, state, is_moved } in sample.instances.iter().filter(may_be_down) {
             let Some(member) = members.get(member).filter(|_| !down.contains(id)) else { continue };
             let absence = self.open.iter().enumerate().find_map(|(index, outage)| {
                 let server = outage.server.as_ref().filter(|_| outage.member == member.name)?;
@@ -337,7 +364,7 @@ impl OutageTracker {
                 }
                 (Some(absence), ..) => absence,
                 (None, Liveness::Up(_), RunState::Interrupted(ran)) => {
-                    let is_planned = member.is_planned || sample.is_evacuating;
+                    let is_planned = member.is_planned || sample.is_evacuating || *is_moved;
                     let index = self.outage_without_absence(time, &member.name, is_planned);
                     (index, ran.map_or(previous, |age| time.start(age)))
                 }
@@ -357,9 +384,7 @@ impl InstanceDowntime {
 impl Outage {
     fn follow_instances(&mut self, time: SampleTime, sample: &Sample) {
         for instance in self.instances.iter_mut().filter(|instance| instance.end.is_none()) {
-            let id = instance.id();
-            let found = sample.instances.binary_search_by(|other| other.id.cmp(&id));
-            let (age, end) = match found.ok().map(|index| &sample.instances[index]) {
+            let (age, end) = match sample.instance(&instance.id()) {
                 None => (Duration::ZERO, InstanceEnd::Deleted),
                 Some(InstanceSample { state: RunState::Stopped, .. }) => {
                     (Duration::ZERO, InstanceEnd::Stopped)

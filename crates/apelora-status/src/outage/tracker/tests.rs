@@ -30,7 +30,12 @@ impl Cluster {
             uptime: None,
             valve: None,
         };
-        let web = InstanceSample { id: InstanceId::new("default", "web"), member: "s1".into(), state: RUNS };
+        let web = InstanceSample {
+            id: InstanceId::new("default", "web"),
+            member: "s1".into(),
+            state: RUNS,
+            is_moved: false,
+        };
         let sample =
             Sample { members: vec![member("s1"), member("s2")], instances: vec![web], ..Sample::default() };
         let mut cluster = Self { tracker: OutageTracker::default(), sample, now: 1_000, events: Vec::new() };
@@ -218,7 +223,7 @@ fn an_instance_that_had_recovered_from_an_error_goes_down_with_its_server() {
     let mut cluster = Cluster::new();
     let error = RunState::Interrupted(Some(secs(5)));
     let id = InstanceId::new("shop", "db");
-    cluster.sample.instances.push(InstanceSample { id, member: "s1".into(), state: error });
+    cluster.sample.instances.push(InstanceSample { id, member: "s1".into(), state: error, is_moved: false });
     cluster.at(1_010, UP, error);
     cluster.at(1_050, UP, RUNS);
     cluster.at(1_200, silent(20), RunState::Unseen);
@@ -263,4 +268,22 @@ fn a_start_ends_the_downtime_at_once_unless_it_fails() {
     cluster.at(1_160, UP, RunState::Starting(secs(0)));
     cluster.at(1_170, UP, RunState::Running(secs(10)));
     assert_eq!(cluster.ended()[0].instances[0].until(), Some(1_160));
+}
+
+#[test]
+fn stop_for_a_move_is_planned_although_no_pass_saw_an_evacuation() {
+    let stopped = RunState::Interrupted(Some(secs(5)));
+    for (is_seen_on_source, moved_at, is_planned) in
+        [(true, 1_020, true), (false, 1_020, true), (true, 1_400, false)]
+    {
+        let mut cluster = Cluster::new();
+        cluster.at(1_010, UP, if is_seen_on_source { stopped } else { RUNS });
+        cluster.at(moved_at - 1, UP, cluster.sample.instances[0].state);
+        (cluster.sample.instances[0].member, cluster.sample.instances[0].is_moved) = ("s2".into(), true);
+        cluster.at(moved_at, UP, stopped);
+        cluster.at(moved_at + 5, UP, RUNS);
+        let [outage] = cluster.ended()[..] else { panic!("{:?}", cluster.events) };
+        assert_eq!(matches!(outage.cause, Cause::Planned(_)), is_planned, "{outage:?}");
+        assert_eq!(web(outage).1, Some((moved_at + 5, InstanceEnd::Runs("s2".into()))));
+    }
 }
