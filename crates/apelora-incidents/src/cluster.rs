@@ -1,9 +1,9 @@
 //! An outage of the cluster as one incident, which sums up the failures of members in it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use apelora_status::outage::{
-    CLUSTER, Cause, ClusterOutage, InstanceDowntime, Outage, ServerDowntime, UnixTime,
+    CLUSTER, Cause, ClusterOutage, InstanceDowntime, Outage, ServerDowntime, UnixTime, merge_downtimes,
 };
 use apelora_status::time::format_downtime;
 
@@ -34,26 +34,11 @@ pub fn with_cluster_outages(mut failures: Vec<Failure>, outages: &[ClusterOutage
     failures
 }
 
-/// Returns one downtime per instance of `parts`, from its earliest start to its latest end, with the part of that end.
-///
-/// An instance is in several parts if its server fails again, or if it fails over to a server that fails too.
-pub(crate) fn merge_downtimes<'a>(
+/// Merges the downtimes of `parts`. An instance is in several if its server fails again, or its new server fails too.
+pub(crate) fn merge_parts<'a>(
     parts: impl Iterator<Item = &'a Failure>,
 ) -> Vec<(&'a Failure, InstanceDowntime)> {
-    let end = |downtime: &InstanceDowntime| downtime.until().unwrap_or(UnixTime::MAX);
-    let mut merged = BTreeMap::new();
-    for part in parts {
-        for downtime in &part.outage.instances {
-            let key = (&downtime.project, &downtime.name);
-            let known = merged.entry(key).or_insert_with(|| (part, downtime.clone()));
-            let from = known.1.from.min(downtime.from);
-            if end(downtime) > end(&known.1) {
-                *known = (part, downtime.clone());
-            }
-            known.1.from = from;
-        }
-    }
-    merged.into_values().collect()
+    merge_downtimes(parts.flat_map(|part| part.outage.instances.iter().map(move |it| (part, it))))
 }
 
 impl ClusterFailure {
@@ -61,7 +46,7 @@ impl ClusterFailure {
         self.parts.sort_by(|a, b| a.member().cmp(b.member()));
         let ClusterOutage { from, until, .. } = self.outage;
         let certain = self.parts.iter().filter(|part| !part.outage.is_in_doubt());
-        let instances = merge_downtimes(certain).into_iter().map(|(_, downtime)| downtime).collect();
+        let instances = merge_parts(certain).into_iter().map(|(_, downtime)| downtime).collect();
         let outage = Outage {
             member: CLUSTER.into(),
             noticed_at: from,

@@ -119,7 +119,8 @@ pub fn parse_id(id: &str) -> Option<(UnixTime, &str)> {
 }
 
 impl Failure {
-    pub(crate) const fn new(outage: Outage, server: ServerDowntime) -> Self {
+    pub(crate) fn new(mut outage: Outage, server: ServerDowntime) -> Self {
+        outage.instances = outage.distinct_instances();
         Self { outage, server, is_followed: true, is_seen_late: false, next_at: None, cluster: None }
     }
 

@@ -8,7 +8,7 @@ use apelora_fencing::recovery::RestartStep;
 use apelora_status::outage::{InstanceDowntime, InstanceEnd, UnixTime};
 
 use crate::clock::{iso, parse};
-use crate::cluster::merge_downtimes;
+use crate::cluster::merge_parts;
 use crate::failure::Failure;
 
 /// The audit action of a restart that has ended.
@@ -68,7 +68,7 @@ fn lower_first(sentence: &str) -> String {
 /// Describes the instances that went down, and those that were only moved. The longest downtime comes first.
 pub(crate) fn describe(failure: &Failure, rows: &[AuditRow], now: UnixTime) -> Vec<IncidentInstance> {
     let mut instances = match &failure.cluster {
-        Some(cluster) => merge_downtimes(cluster.parts.iter())
+        Some(cluster) => merge_parts(cluster.parts.iter())
             .iter()
             .map(|(part, downtime)| with_downtime(part, downtime, None, now))
             .collect(),

@@ -369,3 +369,14 @@ fn cluster_incident_counts_each_instance_once() {
     let rows = found.instances.iter().map(|it| (it.is_down, it.downtime_secs));
     assert_eq!(Vec::from_iter(rows), [(true, Some(200)), (false, Some(60))]);
 }
+
+#[test]
+fn instance_that_went_down_twice_in_one_outage_counts_once() {
+    let mut twice = outage(T, Some(T + 300), Cause::Unplanned);
+    let end = Some((T + 110, InstanceEnd::Runs("s2".into())));
+    twice.instances.push(InstanceDowntime { end, ..InstanceDowntime::new("default", "web", T + 80) });
+    assert_eq!(twice.instance_sentences().unwrap(), "1 instance was down for at most 110 s.");
+    let detail = detail(&failures(vec![twice], Vec::new())[0], &[], Vec::new(), T + DAY);
+    assert_eq!((detail.incident.instances_down, detail.instances.len()), (Some(1), 1));
+    assert!(timeline(&detail).contains(&(110, "1 instance runs again on other servers.")));
+}

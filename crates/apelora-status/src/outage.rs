@@ -11,6 +11,8 @@ mod sample;
 mod tracker;
 mod words;
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 pub use self::cluster::ClusterOutage;
@@ -152,6 +154,11 @@ impl Outage {
         self.server.as_ref().is_some_and(|server| server.until.is_none() && !server.has_stopped)
     }
 
+    /// Its instances, each once. One that went down again while the outage lasted has several downtimes.
+    pub fn distinct_instances(&self) -> Vec<InstanceDowntime> {
+        merge_downtimes(self.instances.iter().map(|it| ((), it))).into_iter().map(|((), it)| it).collect()
+    }
+
     /// The longest downtime of an instance in seconds. One that lasts is counted until `now`.
     pub fn longest_instance_downtime(&self, now: UnixTime) -> Option<u64> {
         self.instances
@@ -183,4 +190,22 @@ impl InstanceDowntime {
     pub fn until(&self) -> Option<UnixTime> {
         self.end.as_ref().map(|(at, _)| *at)
     }
+}
+
+/// Returns one downtime per instance, from its earliest start to its latest end, with the tag of that end.
+pub fn merge_downtimes<'a, T: Copy>(
+    all: impl Iterator<Item = (T, &'a InstanceDowntime)>,
+) -> Vec<(T, InstanceDowntime)> {
+    let end = |downtime: &InstanceDowntime| downtime.until().unwrap_or(UnixTime::MAX);
+    let mut merged = BTreeMap::new();
+    for (tag, downtime) in all {
+        let known =
+            merged.entry((&downtime.project, &downtime.name)).or_insert_with(|| (tag, downtime.clone()));
+        let from = known.1.from.min(downtime.from);
+        if end(downtime) > end(&known.1) {
+            *known = (tag, downtime.clone());
+        }
+        known.1.from = from;
+    }
+    merged.into_values().collect()
 }

@@ -248,8 +248,8 @@ impl OutageTracker {
         // A shutdown stops the instances first.
         let index = self.outage_without_absence(time, &member.name, is_planned);
         let outage = &mut self.open[index];
-        // Those that ran again in between go down anew, so their earlier downtime is an outage of its own.
-        let ran_again = |it: &mut InstanceDowntime| matches!(&it.end, Some((_, InstanceEnd::Runs(on))) if *on == member.name);
+        // Those that ran again in between, here or elsewhere, had an outage of their own.
+        let ran_again = |it: &mut InstanceDowntime| matches!(it.end, Some((_, InstanceEnd::Runs(_))));
         let instances: Vec<_> = outage.instances.extract_if(.., ran_again).collect();
         let earlier = (!instances.is_empty()).then(|| Outage { instances, ..outage.clone() });
         let has_stopped = !outage.instances.is_empty();

@@ -9,7 +9,7 @@ impl Outage {
     /// Says what became of its instances; `None` if it has none. Only those that ran again get a limit.
     pub fn instance_sentences(&self) -> Option<String> {
         let (mut down, mut stopped, mut deleted, mut times) = (0, 0, 0, Vec::new());
-        for InstanceDowntime { from, end, .. } in &self.instances {
+        for InstanceDowntime { from, end, .. } in &self.distinct_instances() {
             match end {
                 None => down += 1,
                 Some((_, InstanceEnd::Stopped)) => stopped += 1,

@@ -287,3 +287,18 @@ fn stop_for_a_move_is_planned_although_no_pass_saw_an_evacuation() {
         assert_eq!(web(outage).1, Some((moved_at + 5, InstanceEnd::Runs("s2".into()))));
     }
 }
+
+#[test]
+fn instance_that_had_left_does_not_go_down_with_its_old_server() {
+    let mut cluster = Cluster::new();
+    let error = RunState::Interrupted(Some(secs(5)));
+    let id = InstanceId::new("shop", "db");
+    cluster.sample.instances.push(InstanceSample { id, member: "s1".into(), state: error, is_moved: false });
+    cluster.at(1_010, UP, error);
+    cluster.at(1_400, UP, error);
+    cluster.sample.instances[0].member = "s2".into();
+    cluster.at(1_410, UP, RUNS);
+    cluster.at(1_500, silent(20), RUNS);
+    let [incident] = &*cluster.tracker.open else { panic!("{:?}", cluster.tracker) };
+    assert_eq!(Vec::from_iter(incident.instances.iter().map(|it| &*it.name)), ["db"]);
+}
