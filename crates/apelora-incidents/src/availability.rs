@@ -135,9 +135,15 @@ pub fn not_watched_secs(gaps: &[Gap], start: UnixTime, now: UnixTime) -> u64 {
 
 /// Says how many instances had unplanned downtime in `period`, and what is still down.
 pub fn availability_sentences(all: &Availability, period: &WatchedPeriod) -> String {
-    let past = match all.instances.iter().filter(|it| it.within(period.days).unplanned_secs > 0).count() {
+    let failed =
+        |rows: &[Downtimes]| rows.iter().filter(|it| it.within(period.days).unplanned_secs > 0).count();
+    let past = match failed(&all.instances) {
         0 if period.not_watched_secs > 0 => {
             "No unplanned downtime of an instance is known, but Apelora was not always monitoring.".to_owned()
+        }
+        0 if failed(&all.servers) > 0 => {
+            "No unplanned downtime of an instance is known, but not every server was always online."
+                .to_owned()
         }
         0 => "Apelora saw no unplanned downtime of an instance.".to_owned(),
         1 => "1 instance had unplanned downtime.".to_owned(),

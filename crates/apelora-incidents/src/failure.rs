@@ -202,8 +202,10 @@ impl Failure {
         };
         let away_secs =
             server.until.or(is_followed.then_some(now)).map(|until| until.saturating_sub(server.from));
-        let has_all_instances =
-            *is_followed && !self.is_seen_late && (cluster.is_none() || !outage.instances.is_empty());
+        let has_all_instances = *is_followed
+            && !self.is_seen_late
+            && !outage.is_effect_unknown()
+            && (cluster.is_none() || !outage.instances.is_empty());
         Incident {
             id: self.id(),
             member: if cluster.is_some() { String::new() } else { outage.member.to_string() },
@@ -228,17 +230,13 @@ impl Failure {
             Some(cluster) => cluster.sentences(now),
             None => self.server.sentences(member.as_str(), "", now),
         };
-        let is_any_down = self.outage.instances.iter().any(|instance| instance.end.is_none());
-        match self.outage.instance_sentences() {
-            _ if self.is_seen_late && !is_any_down => server,
-            _ if is_any_down && self.outage.is_in_doubt() => {
-                format!("{server} It still answers, so its instances may run.")
-            }
-            Some(instances) => format!("{server} {instances}"),
-            None if self.cluster.is_some() => {
-                format!("{server} What that meant for the instances is not known.")
-            }
-            None => format!("{server} No instance went down with it."),
+        let instances = &self.outage.instances;
+        if self.is_seen_late && instances.iter().all(|instance| instance.end.is_some()) {
+            server
+        } else if self.cluster.is_some() && instances.is_empty() {
+            format!("{server} What that meant for the instances is not known.")
+        } else {
+            format!("{server} {}", self.outage.instance_sentences())
         }
     }
 }

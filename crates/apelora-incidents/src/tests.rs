@@ -174,6 +174,7 @@ fn the_instances_of_a_server_that_answers_are_not_called_down() {
         "s3 has been away for 40 s. It still answers, so its instances may run."
     );
     assert!(!detail.instances[0].is_down);
+    assert_eq!((detail.incident.instances_down, detail.incident.longest_downtime_secs), (None, None));
     let input = AvailabilityInput {
         now: T + 40,
         known_since: Some(T),
@@ -375,8 +376,28 @@ fn instance_that_went_down_twice_in_one_outage_counts_once() {
     let mut twice = outage(T, Some(T + 300), Cause::Unplanned);
     let end = Some((T + 110, InstanceEnd::Runs("s2".into())));
     twice.instances.push(InstanceDowntime { end, ..InstanceDowntime::new("default", "web", T + 80) });
-    assert_eq!(twice.instance_sentences().unwrap(), "1 instance was down for at most 110 s.");
+    assert_eq!(twice.instance_sentences(), "1 instance was down for at most 110 s.");
     let detail = detail(&failures(vec![twice], Vec::new())[0], &[], Vec::new(), T + DAY);
     assert_eq!((detail.incident.instances_down, detail.instances.len()), (Some(1), 1));
     assert!(timeline(&detail).contains(&(110, "1 instance runs again on other servers.")));
+}
+
+#[test]
+fn effect_of_an_offline_server_that_kept_running_is_unknown() {
+    let mut cut = Outage { instances: Vec::new(), ..outage(T, Some(T + 90), Cause::Unplanned) };
+    let summary = |it: &Outage| failures(vec![it.clone()], Vec::new())[0].summary(T + 100);
+    assert_eq!(summary(&cut).instances_down, Some(0));
+    cut.server.as_mut().unwrap().has_stopped = false;
+    assert_eq!(summary(&cut).instances_down, None);
+    assert!(summary(&cut).sentence.ends_with("whether its instances were reachable is unknown."));
+    let all = availability(&AvailabilityInput {
+        now: T + 100,
+        known_since: Some(T),
+        outages: &Spans::from_iter([cut]),
+        gaps: &[],
+        members: &[],
+        instances: &[("default", "web")],
+        interrupted: &[],
+    });
+    assert!(availability_sentences(&all, &all.periods[0]).contains("is known, but not every server"));
 }

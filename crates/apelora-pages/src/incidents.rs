@@ -147,7 +147,7 @@ fn table(clock: PageTime, incidents: &[Incident]) -> Markup {
                         td data-label="Server" { (subject(incident)) }
                         td data-label="State" { (badge(tone, label)) }
                         td data-label="Away for" { @if let Some(secs) = incident.away_secs { (format_downtime(secs)) } }
-                        td data-label="Instances down" { @if let Some(down) = incident.instances_down { (down) } }
+                        td data-label="Instances down" { @if let Some(down) = incident.instances_down { (down) } @else { span.quiet { "unknown" } } }
                         td data-label="Longest downtime" {
                             @if let Some(secs) = incident.longest_downtime_secs { (format_downtime(secs)) }
                         }

@@ -154,6 +154,16 @@ impl Outage {
         self.server.as_ref().is_some_and(|server| server.until.is_none() && !server.has_stopped)
     }
 
+    /// Whether nobody knows if instances were down: the member kept running, but the cluster could not show them.
+    pub fn is_effect_unknown(&self) -> bool {
+        self.server.as_ref().filter(|it| !it.has_stopped && !it.is_removed).is_some_and(|server| match server
+            .until
+        {
+            None => self.instances.iter().any(|it| it.end.is_none()),
+            Some(_) => self.instances.is_empty(),
+        })
+    }
+
     /// Its instances, each once. One that went down again while the outage lasted has several downtimes.
     pub fn distinct_instances(&self) -> Vec<InstanceDowntime> {
         merge_downtimes(self.instances.iter().map(|it| ((), it))).into_iter().map(|((), it)| it).collect()

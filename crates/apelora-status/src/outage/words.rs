@@ -6,8 +6,17 @@ use super::{ClusterOutage, InstanceDowntime, InstanceEnd, Outage, ServerDowntime
 use crate::time::format_downtime;
 
 impl Outage {
-    /// Says what became of its instances; `None` if it has none. Only those that ran again get a limit.
-    pub fn instance_sentences(&self) -> Option<String> {
+    /// Says what became of its instances. Only those that ran again get a limit.
+    pub fn instance_sentences(&self) -> String {
+        match (self.is_effect_unknown(), self.instances.is_empty()) {
+            (true, false) => return "It still answers, so its instances may run.".to_owned(),
+            (true, true) => {
+                return "No instance was seen to stop, but whether its instances were reachable is unknown."
+                    .to_owned();
+            }
+            (false, true) => return "No instance went down with it.".to_owned(),
+            (false, false) => {}
+        }
         let (mut down, mut stopped, mut deleted, mut times) = (0, 0, 0, Vec::new());
         for InstanceDowntime { from, end, .. } in &self.distinct_instances() {
             match end {
@@ -29,7 +38,7 @@ impl Outage {
             groups.into_iter().filter(|(count, ..)| *count > 0).map(|(count, (one, many), what)| {
                 format!("{} {} {what}.", pluralize(count, "instance"), if count == 1 { one } else { many })
             });
-        (!self.instances.is_empty()).then(|| sentences.collect::<Vec<_>>().join(" "))
+        sentences.collect::<Vec<_>>().join(" ")
     }
 }
 

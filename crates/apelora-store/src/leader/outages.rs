@@ -221,7 +221,7 @@ fn describe(event: &OutageEvent, now: UnixTime) -> (&'static str, Option<&Member
 fn end_summary(outage: &Outage, now: UnixTime) -> String {
     let Outage { member, server, cause, .. } = outage;
     let during = if matches!(cause, Cause::Planned(_)) { " in planned maintenance" } else { "" };
-    let down = outage.instance_sentences().unwrap_or_else(|| "No instance went down with it.".to_owned());
+    let down = outage.instance_sentences();
     match server {
         Some(server) => format!("{} {down}", server.sentences(member.as_str(), during, now)),
         None => format!("On {member}{during}: {down}"),

@@ -98,7 +98,9 @@ fn table(incidents: &[Incident], max_width: Option<usize>) -> String {
         .column("Began (UTC)", Fit::Full, |incident| short_time(&incident.began_at))
         .column("State", Fit::Full, |incident| incident.state.to_string().replace('_', " "))
         .optional("Away", Fit::Wrap, |incident| incident.away_secs.map(format_downtime))
-        .optional("Instances down", Fit::Wrap, |incident| incident.instances_down)
+        .column("Instances down", Fit::Wrap, |incident| {
+            incident.instances_down.map_or("unknown".to_owned(), |down| down.to_string())
+        })
         .optional("Longest", Fit::Wrap, |incident| incident.longest_downtime_secs.map(format_downtime))
         .render(max_width)
 }
