@@ -123,7 +123,7 @@ def morning_after(demo):
     """After the repair of s3, the pages still tell its incident, also without the script."""
     page = demo.open()
     page.goto('/ui/')
-    expect(page.locator('#latest li').first).to_contain_text(re.compile('s3 was away for .* 5 instances were down .* 1 instance was left stopped'))
+    expect(page.locator('#latest li').first).to_contain_text(re.compile('s3 was offline for .* 5 instances were down .* 1 instance was left stopped'))
     expect(page.locator('#away-s3')).to_contain_text(re.compile('batch build shop/db2 shop/queue.*move-back s3'))
     looks_good(page, SHOTS / 'repaired')
     page.get_by_role('link', name='What happened to s3').click()

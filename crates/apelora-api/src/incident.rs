@@ -48,7 +48,7 @@ pub struct Incident {
     /// When the server was seen running again, or was removed from the cluster.
     #[schema(format = "date-time")]
     pub returned_at: Option<String>,
-    /// For how long the server was away, or has been. Null if that is not known.
+    /// For how long the server was offline or the cluster unreachable, or has been. Null if that is not known.
     pub away_secs: Option<u64>,
     /// How many instances went down. Null if that is not known.
     pub instances_down: Option<usize>,
@@ -66,9 +66,8 @@ impl Incident {
 }
 
 /// How far an incident has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, strum::Display)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[strum(serialize_all = "snake_case")]
 pub enum IncidentState {
     /// The server is not back.
     ServerAway,
@@ -80,6 +79,19 @@ pub enum IncidentState {
     Ended,
     /// Its end was not recorded.
     Unknown,
+}
+
+impl IncidentState {
+    /// The state in words.
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::ServerAway => "Server offline",
+            Self::ClusterAway => "Cluster unreachable",
+            Self::InstancesDown => "Instances down",
+            Self::Ended => "Ended",
+            Self::Unknown => "Partly recorded",
+        }
+    }
 }
 
 /// What the start of an incident is.

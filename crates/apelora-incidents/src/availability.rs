@@ -162,7 +162,7 @@ pub fn availability_sentences(all: &Availability, period: &WatchedPeriod) -> Str
         past,
         present(&all.instances, "instance", StillDown::Down, "down"),
         present(&all.instances, "instance", StillDown::LeftStopped, "stopped"),
-        present(&all.servers, "server", StillDown::Down, "away"),
+        present(&all.servers, "server", StillDown::Down, "offline"),
     ]
     .concat()
 }

@@ -89,7 +89,7 @@ impl ClusterFailure {
                 &format!("were isolated for at most {closed}"),
             ),
             say(|it| it.booted_at.is_some(), "booted in that time", "booted in that time"),
-            say(|it| it.until.is_none(), "is still away", "are still away"),
+            say(|it| it.until.is_none(), "is still offline", "are still offline"),
         ]
         .concat()
     }

@@ -226,7 +226,7 @@ impl Failure {
         let member = self.member();
         let Some(away) = away_secs.map(format_downtime) else { return format!("{member} was fenced.") };
         let server = match &self.cluster {
-            _ if !self.is_followed => return format!("{member} was away for at least {away}."),
+            _ if !self.is_followed => return format!("{member} was offline for at least {away}."),
             Some(cluster) => cluster.sentences(now),
             None => self.server.sentences(member.as_str(), "", now),
         };

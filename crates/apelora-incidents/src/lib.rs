@@ -57,7 +57,7 @@ fn notes(failure: &Failure, steps: &[IncidentStep]) -> Vec<String> {
         return cluster.notes();
     }
     if failure.server.is_found_later {
-        let note = "Apelora did not see it away, and learnt of this afterwards from its lease agent or its uptime. Downtime \
+        let note = "Apelora did not see it offline, and learnt of this afterwards from its lease agent or its uptime. Downtime \
                     counts from the earliest time at which it may have failed, for the instances that it had afterwards.";
         return vec![note.to_owned()];
     }

@@ -85,7 +85,7 @@ fn first_step(failure: &Failure) -> Draft {
         }
         IncidentStart::LastAnswer => ("last_answer", format!("{member} answers for the last time.")),
         IncidentStart::Estimate => ("last_answer", format!("{member} fails at about this time, or later.")),
-        IncidentStart::FirstRecord => (SILENT, format!("{member} is Offline already.")),
+        IncidentStart::FirstRecord => (SILENT, format!("{member} is already offline.")),
     };
     draft(failure.server.from, kind, sentence)
 }
@@ -113,7 +113,7 @@ fn record_steps(record: &FenceRecord) -> impl Iterator<Item = Draft> {
         (
             Some(&record.intent_at),
             "decided",
-            format!("Apelora decides to {decision}, after seeing it Offline for {offline}."),
+            format!("Apelora decides to {decision}, after seeing it offline for {offline}."),
         ),
         (record.permit_at.as_ref().filter(|_| record.sent != Some(false)), "sent", request.to_owned()),
         (record.first_off_at.as_ref(), "read_off", "Its BMC reads Off for the first time.".to_owned()),
@@ -208,7 +208,7 @@ fn last_steps(failure: &Failure) -> Vec<Draft> {
         Cause::Overrun(at) => Some(draft(
             at,
             SILENT,
-            format!("{member} is still away, and that no longer counts as planned maintenance."),
+            format!("{member} is still offline, and that no longer counts as planned maintenance."),
         )),
         Cause::Unplanned | Cause::Planned(_) => None,
     };

@@ -88,7 +88,7 @@ fn the_steps_name_who_was_told_and_who_acted() {
         (detail.steps[2].actor.as_deref(), detail.steps[6].target.as_deref()),
         (Some("ann"), Some("pager"))
     );
-    assert_eq!(detail.incident.sentence, "s3 was away for 5 min. 1 instance was down for at most 60 s.");
+    assert_eq!(detail.incident.sentence, "s3 was offline for 5 min. 1 instance was down for at most 60 s.");
     assert_eq!(
         (detail.instances[0].moved_to.as_deref(), detail.instances[0].downtime_secs),
         (Some("s1"), Some(60))
@@ -135,12 +135,12 @@ fn a_failure_from_before_the_upgrade_shows_lower_limits() {
     assert_eq!(
         timeline(&detail),
         [
-            (0, "s3 is Offline already."),
+            (0, "s3 is already offline."),
             (40, "1 instance runs again on other servers."),
             (632, "s3 is back.")
         ]
     );
-    assert_eq!(detail.incident.sentence, "s3 was away for at least 10 min 32 s.");
+    assert_eq!(detail.incident.sentence, "s3 was offline for at least 10 min 32 s.");
     assert_eq!(detail.incident.id, failure.id());
     let instances: Vec<_> =
         detail.instances.iter().map(|it| (it.downtime_secs, it.sentence.as_str())).collect();
@@ -171,7 +171,7 @@ fn the_instances_of_a_server_that_answers_are_not_called_down() {
     let detail = detail(&failures(outages.to_vec(), Vec::new())[0], &[], Vec::new(), T + 40);
     assert_eq!(
         detail.incident.sentence,
-        "s3 has been away for 40 s. It still answers, so its instances may run."
+        "s3 has been offline for 40 s. It still answers, so its instances may run."
     );
     assert!(!detail.instances[0].is_down);
     assert_eq!((detail.incident.instances_down, detail.incident.longest_downtime_secs), (None, None));
@@ -272,7 +272,7 @@ fn only_instances_that_ran_again_get_a_limit() {
     let detail = detail(&failures(vec![crash.clone()], Vec::new())[0], &[], Vec::new(), T + 200);
     assert_eq!(
         detail.incident.sentence,
-        "s3 was away for 100 s. 1 instance is still down. 1 instance was down for at most 60 s. 1 instance was left \
+        "s3 was offline for 100 s. 1 instance is still down. 1 instance was down for at most 60 s. 1 instance was left \
          stopped. 1 instance was deleted."
     );
     assert!(markdown(&detail).contains("| batch |  |"));
@@ -339,7 +339,9 @@ fn each_outage_of_the_cluster_is_one_incident_with_its_valves() {
     ];
     assert_eq!(timeline(&first), expected);
     assert_eq!(second.incident.members, ["s1", "s3"]);
-    assert!(second.incident.sentence.contains("s3 is still away.") && second.notes[1].contains(&dark.id()));
+    assert!(
+        second.incident.sentence.contains("s3 is still offline.") && second.notes[1].contains(&dark.id())
+    );
     assert!(plain.incident.sentence.ends_with("is not known.") && plain.incident.instances_down.is_none());
 }
 

@@ -16,7 +16,7 @@ use crate::{failure_timeline, incidents, verdict};
 pub fn incident(viewer: &Viewer, detail: &IncidentDetail, status: Option<&Status>) -> String {
     let IncidentDetail { incident, steps, instances, records, notes } = detail;
     let (clock, member) = (viewer.clock(), &incident.member);
-    let tone = incidents::state(incident).0;
+    let tone = incidents::tone(incident);
     let findings: Vec<&Finding> = match status.filter(|_| tone == Tone::Wrong) {
         Some(status) if incident.is_of_cluster() => {
             status.findings.iter().filter(|it| it.needs_person).collect()
@@ -69,13 +69,12 @@ fn summary(clock: PageTime, IncidentDetail { incident, steps, .. }: &IncidentDet
         all
     };
     let (told, acted) = (distinct(|step| step.target.as_ref()), distinct(|step| step.actor.as_ref()));
-    let (tone, label) = incidents::state(incident);
     html! {
         section #summary.card {
             h2.unseen { "Summary" }
             dl.summary {
                 div { dt { "Server" } dd { (incidents::subject(incident)) } }
-                div { dt { "State" } dd { (badge(tone, label)) } }
+                div { dt { "State" } dd { (badge(incidents::tone(incident), incident.state.label())) } }
                 div { dt { "Began" } dd { (clock.date_and_time(&incident.began_at)) } }
                 @if let Some(at) = &incident.returned_at { div { dt { "Until" } dd { (clock.date_and_time(at)) } } }
                 div { dt { "Notified" } dd { @if told.is_empty() { span.quiet { "none recorded" } } @else { (names(&told)) } } }

@@ -69,7 +69,7 @@ pub fn incidents(viewer: &Viewer, page: &Incidents, filter: &IncidentFilter) -> 
 fn headline(page: &Incidents, filter: &IncidentFilter) -> Headline {
     let of = if filter.member.is_empty() { String::new() } else { format!(" of {}", filter.member) };
     let calm = if page.not_watched_secs.is_some() { Tone::Wait } else { Tone::Fine };
-    let headline = match page.incidents.iter().filter(|incident| state(incident).0 == Tone::Wrong).count() {
+    let headline = match page.incidents.iter().filter(|incident| tone(incident) == Tone::Wrong).count() {
         _ if !filter.marker.is_empty() => return Headline::new(Tone::Off, format!("Older incidents{of}")),
         0 if page.not_watched_since.is_some() => Headline::new(Tone::Wrong, "The cluster is not monitored.")
             .with_detail("An incident may be going on. The Servers page says what is wrong."),
@@ -109,14 +109,12 @@ pub(crate) fn tabs(is_availability: bool) -> Markup {
     }
 }
 
-/// Returns the tone and the label of an incident's state.
-pub(crate) fn state(incident: &Incident) -> (Tone, &'static str) {
+/// Returns the tone of an incident's state.
+pub(crate) const fn tone(incident: &Incident) -> Tone {
     match incident.state {
-        IncidentState::ServerAway => (Tone::Wrong, "Server away"),
-        IncidentState::ClusterAway => (Tone::Wrong, "No answer"),
-        IncidentState::InstancesDown => (Tone::Wrong, "Instances down"),
-        IncidentState::Ended => (Tone::Fine, "Ended"),
-        IncidentState::Unknown => (Tone::Off, "Partly recorded"),
+        IncidentState::ServerAway | IncidentState::ClusterAway | IncidentState::InstancesDown => Tone::Wrong,
+        IncidentState::Ended => Tone::Fine,
+        IncidentState::Unknown => Tone::Off,
     }
 }
 
@@ -137,16 +135,15 @@ fn table(clock: PageTime, incidents: &[Incident]) -> Markup {
     html! {
         table.stacked {
             thead { tr {
-                th { "Began" } th { "Server" } th { "State" } th { "Away for" } th { "Instances down" } th { "Longest downtime" }
+                th { "Began" } th { "Server" } th { "State" } th { "Outage" } th { "Instances down" } th { "Longest downtime" }
             } }
             tbody {
                 @for incident in incidents {
-                    @let (tone, label) = state(incident);
                     tr id={ "incident-" (url_encode(&incident.id)) } {
                         th scope="row" { a href=(incident_url(&incident.id)) { (clock.date_and_time(&incident.began_at)) } }
                         td data-label="Server" { (subject(incident)) }
-                        td data-label="State" { (badge(tone, label)) }
-                        td data-label="Away for" { @if let Some(secs) = incident.away_secs { (format_downtime(secs)) } }
+                        td data-label="State" { (badge(tone(incident), incident.state.label())) }
+                        td data-label="Outage" { @if let Some(secs) = incident.away_secs { (format_downtime(secs)) } }
                         td data-label="Instances down" { @if let Some(down) = incident.instances_down { (down) } @else { span.quiet { "unknown" } } }
                         td data-label="Longest downtime" {
                             @if let Some(secs) = incident.longest_downtime_secs { (format_downtime(secs)) }

@@ -106,7 +106,7 @@ pub(crate) fn away<'a>(
     html! {
         @for server in servers.filter(|server| !server.away.is_empty()) {
             section.card.away id={ "away-" (url_encode(&server.name)) } {
-                h2 { (server.name) " is back, and " (count(server.away.len(), "instance")) @if server.away.len() == 1 { " is" } @else { " are" } " still away" }
+                h2 { (server.name) " is back, and " (count(server.away.len(), "instance")) @if server.away.len() == 1 { " is" } @else { " are" } " still on other servers" }
                 p { (names(&server.away)) }
                 @if product == Product::OldLxd {
                     p { (prose(&format!("They can stay where they are. To return one, {}.", return_by_hand(&server.name)))) }

@@ -92,5 +92,5 @@ def large_cluster():
         page.goto("/ui/incidents")
         expect(page.locator("h1")).to_have_text("2 incidents are going on.")
         page.get_by_role("link", name="Availability").click()
-        expect(page.locator("h1")).to_have_text("8 instances had unplanned downtime. 2 servers are still away.")
+        expect(page.locator("h1")).to_have_text("8 instances had unplanned downtime. 2 servers are still offline.")
         looks_good(page, SHOTS / "availability-50", full=False)

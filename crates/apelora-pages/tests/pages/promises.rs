@@ -126,7 +126,7 @@ fn instances_that_are_away_come_after_the_servers() {
         status(&members.members, "protected", "", &[finding("instances_away", "protected", false, "s1")]);
     status.servers[0].away = vec!["db".to_owned()];
     let page = servers(&viewer(), &servers_page(&status, &members));
-    assert!(page.find("id=\"fleet\"").unwrap() < page.find("still away").unwrap());
+    assert!(page.find("id=\"fleet\"").unwrap() < page.find("1 instance is still on other servers").unwrap());
 }
 
 #[test]

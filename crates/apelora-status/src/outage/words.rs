@@ -43,16 +43,18 @@ impl Outage {
 }
 
 impl ServerDowntime {
-    /// Says for how long `member` was away, and what it has told about that. `during` ends the first clause.
+    /// Says for how long `member` was offline, and what it has told about that. `during` ends the first clause.
     pub fn sentences(&self, member: &str, during: &str, now: UnixTime) -> String {
-        let away = format_downtime(self.until.unwrap_or(now).saturating_sub(self.from));
+        let time = format_downtime(self.until.unwrap_or(now).saturating_sub(self.from));
         let absence = match self {
-            Self { until: None, .. } => format!("{member} has been away for {away}{during}."),
+            Self { until: None, .. } => format!("{member} has been offline for {time}{during}."),
             Self { is_removed: true, .. } => {
-                format!("{member} was away for {away}{during}, until it was removed from the cluster.")
+                format!("{member} was offline for {time}{during}, until it was removed from the cluster.")
             }
-            Self { is_found_later: true, .. } => format!("{member} was away for at most {away}{during}."),
-            _ => format!("{member} was away for {away}{during}."),
+            Self { is_found_later: true, .. } => {
+                format!("{member} was unreachable for at most {time}{during}.")
+            }
+            _ => format!("{member} was offline for {time}{during}."),
         };
         let boot = self.booted_at.map(|_| " It booted while no worker was monitoring it.");
         let closed = self.valve.map(|valve| format_downtime(valve.until.saturating_sub(valve.from)));

@@ -96,8 +96,8 @@ fn table(incidents: &[Incident], max_width: Option<usize>) -> String {
     Table::new(incidents)
         .column("Incident", Fit::Full, |incident| &incident.id)
         .column("Began (UTC)", Fit::Full, |incident| short_time(&incident.began_at))
-        .column("State", Fit::Full, |incident| incident.state.to_string().replace('_', " "))
-        .optional("Away", Fit::Wrap, |incident| incident.away_secs.map(format_downtime))
+        .column("State", Fit::Full, |incident| incident.state.label().to_lowercase())
+        .optional("Outage", Fit::Wrap, |incident| incident.away_secs.map(format_downtime))
         .column("Instances down", Fit::Wrap, |incident| {
             incident.instances_down.map_or("unknown".to_owned(), |down| down.to_string())
         })
