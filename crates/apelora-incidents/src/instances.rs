@@ -35,7 +35,7 @@ impl<'a> Restart<'a> {
             step: evidence["step"].as_str()?.parse().ok()?,
             is_started: evidence["start"] == true,
             target: evidence["target"].as_str(),
-            detail: evidence["detail"].as_str().unwrap_or_default().trim_end_matches('.'),
+            detail: evidence["detail"].as_str().unwrap_or_default(),
         })
     }
 
@@ -47,22 +47,19 @@ impl<'a> Restart<'a> {
         self.moved_to().filter(|_| self.is_started)
     }
 
+    /// Quotes the stored detail whole. It may end with an error of Incus, which has a period or none.
+    fn quote(&self, lead: &str) -> String {
+        format!("{lead}{}{}", self.detail, if self.detail.ends_with('.') { "" } else { "." })
+    }
+
     /// Says why the restart did not make the instance run.
     fn problem(&self) -> Option<String> {
         match self.step {
-            RestartStep::Stays => Some(format!("It could not move: {}.", lower_first(self.detail))),
-            RestartStep::GaveUp | RestartStep::ProofLost => {
-                Some(format!("Its restart was given up: {}.", self.detail))
-            }
+            RestartStep::Stays => Some(self.quote("It could not move. ")),
+            RestartStep::GaveUp | RestartStep::ProofLost => Some(self.quote("Its restart was given up: ")),
             _ => None,
         }
     }
-}
-
-/// Turns the first sentence of a reason into a clause, without the remedy.
-fn lower_first(sentence: &str) -> String {
-    let mut letters = sentence.split(';').next().unwrap_or_default().chars();
-    letters.next().map(|first| first.to_lowercase().chain(letters).collect()).unwrap_or_default()
 }
 
 /// Describes the instances that went down, and those that were only moved. The longest downtime comes first.
@@ -95,7 +92,7 @@ fn of_member(failure: &Failure, rows: &[AuditRow], now: UnixTime) -> Vec<Inciden
         is_left_stopped: false,
         down_until: None,
         downtime_secs: None,
-        sentence: restart.problem().unwrap_or_else(|| format!("It {}.", restart.detail)),
+        sentence: restart.problem().unwrap_or_else(|| restart.quote("It ")),
     }));
     instances
 }

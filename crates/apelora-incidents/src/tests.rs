@@ -144,7 +144,10 @@ fn a_failure_from_before_the_upgrade_shows_lower_limits() {
     assert_eq!(detail.incident.id, failure.id());
     let instances: Vec<_> =
         detail.instances.iter().map(|it| (it.downtime_secs, it.sentence.as_str())).collect();
-    assert_eq!(instances, [(Some(40), "It was restarted on s1."), (None, "It could not move: it is tied.")]);
+    assert_eq!(
+        instances,
+        [(Some(40), "It was restarted on s1."), (None, "It could not move. It is tied; wait.")]
+    );
     assert!(markdown(&detail).contains("| Down for at least |"));
 }
 

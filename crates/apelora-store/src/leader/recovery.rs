@@ -128,16 +128,14 @@ fn end_details(row: &RecoveryRow) -> AuditDetails {
     let RecoveryRow { member, project, instance, target, .. } = row;
     let target_name = target.as_ref().map_or("nowhere", |target| target.as_str());
     let (outcome, result) = match row.step {
-        RestartStep::Done if row.start => (RecordOutcome::Success, format!("runs again on {target_name}")),
-        RestartStep::Done => (RecordOutcome::Success, detail.clone()),
-        RestartStep::Stays => {
-            (RecordOutcome::Refused, format!("stays where it is: {}", detail.trim_end_matches('.')))
-        }
-        _ => (RecordOutcome::Failed, format!("was not restarted: {detail}")),
+        RestartStep::Done if row.start => (RecordOutcome::Success, format!("runs again on {target_name}.")),
+        RestartStep::Done => (RecordOutcome::Success, format!("{detail}.")),
+        RestartStep::Stays => (RecordOutcome::Refused, format!("stays where it is: {detail}")),
+        _ => (RecordOutcome::Failed, format!("was not restarted: {detail}.")),
     };
     AuditDetails {
         outcome: Some(outcome),
-        summary: format!("{instance} of project {project}, which ran on {member}, {result}."),
+        summary: format!("{instance} of project {project}, which ran on {member}, {result}"),
         evidence: json!({
             "incarnation": row.incarnation.0,
             "project": project,
