@@ -95,6 +95,9 @@ pub struct ServerDowntime {
     /// When it booted, if nobody was watching then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub booted_at: Option<UnixTime>,
+    /// Whether it had not joined Apelora although other members had, so that it took no shutdown lock.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unjoined: bool,
 }
 
 /// The time in which a member's valve was closed. Several closures in one outage count as one.

@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use apelora_fencing::recovery::InstanceId;
 use apelora_fencing::write::{ObservedMember, OnlineDetails};
+use apelora_maintenance::{Authority, Stamp};
+use apelora_sharing::{Head, ListedHost, Role};
 use apelora_status::outage::{InstanceSample, LastAnswer, Liveness, MemberSample, RunState, Sample};
 use serde_json::{Value, json};
 
 use crate::client;
 use crate::fake_worker::{FakeWorker, report};
-use crate::lab::Lab;
+use crate::lab::{Lab, new_id};
 use crate::ui_changes::{assert_contains, assert_redirect, open};
 
 const INCIDENTS: &str = "/apelora/v1/incidents";
@@ -269,5 +271,22 @@ async fn an_outage_of_the_cluster_is_one_incident_and_is_exported() {
     assert!(web.starts_with("instance,\"'=1+1\",<web>,90,1,2"), "{csv}");
     for query in ["format=xml", "format=csv&days=7"] {
         export(query).await.expect(400);
+    }
+}
+
+#[tokio::test]
+async fn incident_says_that_its_server_had_not_joined() {
+    for (hosts, is_unjoined) in [(&["s1"][..], true), (&["s1", "s2"], false), (&[], false)] {
+        let lab = Lab::sqlite().await;
+        let host = |name: &&str| ((*name).to_owned(), ListedHost { role: Role::Worker, is_member: true });
+        let head = Head { number: 1, hosts: hosts.iter().map(host).collect(), ..Head::default() };
+        let stamp = Stamp::new(new_id(), new_id(), apelora_incidents::utc(1_800_000_000), "h".into());
+        lab.store.swap_head(None, &head, &[], &Authority::service("test"), &stamp).await.unwrap();
+        let worker = FakeWorker::start(&lab.store).await;
+        publish(&worker, true, false, RunState::Unseen).await;
+        publish(&worker, false, false, RUNS).await;
+        let incident = lab.get(INCIDENTS).await["incidents"][0].clone();
+        let sentence = incident["sentence"].as_str().unwrap();
+        assert_eq!(sentence.contains("It had not joined Apelora"), is_unjoined, "{sentence}");
     }
 }

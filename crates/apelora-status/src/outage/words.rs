@@ -59,7 +59,10 @@ impl ServerDowntime {
         let boot = self.booted_at.map(|_| " It booted while no worker was monitoring it.");
         let closed = self.valve.map(|valve| format_downtime(valve.until.saturating_sub(valve.from)));
         let valve = closed.map(|time| format!(" It was isolated for at most {time}."));
-        format!("{absence}{}{}", boot.unwrap_or_default(), valve.unwrap_or_default())
+        let unjoined =
+            self.is_unjoined.then_some(" It had not joined Apelora, so this may have been a clean reboot.");
+        [&absence, unjoined.unwrap_or_default(), boot.unwrap_or_default(), &valve.unwrap_or_default()]
+            .concat()
     }
 }
 

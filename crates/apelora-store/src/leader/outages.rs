@@ -15,6 +15,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::audit_rows::{AuditDetails, LeaderIdentity, time_json};
+use super::sharing;
 use super::status_tables::STATUS;
 use super::transaction::{IdGenerator, LeaderTx, update};
 use crate::engine::{Conn, DbError, DbTime, clock};
@@ -144,6 +145,7 @@ pub(super) async fn advance(
     let sampled_at = now.as_duration().saturating_sub(taken_at.elapsed());
     let mut tracker = read_tracker(tx.conn()).await?;
     let events = tracker.advance(sampled_at, sample);
+    mark_unjoined(tx.conn(), &mut tracker, &events).await?;
     update(tx.conn(), STATUS, ("id", 1.into()), [("outages", json!(tracker).to_string().into())]).await?;
     let mut rows = Vec::new();
     for event in events {
@@ -162,6 +164,32 @@ pub(super) async fn advance(
         rows.push(row);
     }
     audit::insert_rows(tx.conn(), rows).await
+}
+
+/// Marks the incidents that have just begun on members that have not joined, although others have.
+async fn mark_unjoined(
+    conn: &mut Conn,
+    tracker: &mut OutageTracker,
+    events: &[OutageEvent],
+) -> Result<(), DbError> {
+    let has_begun = |outage: &Outage| {
+        outage.is_incident()
+            && outage.is_server_away()
+            && events
+                .iter()
+                .any(|event| matches!(event, OutageEvent::Silent(it) if it.member == outage.member))
+    };
+    if tracker.open.iter().any(has_begun)
+        && let Some((head, _)) = sharing::read_head(conn, 0).await?
+        && head.hosts.values().any(|host| host.is_member)
+    {
+        let unjoined = tracker
+            .open
+            .iter_mut()
+            .filter(|it| has_begun(it) && !head.hosts.contains_key(it.member.as_str()));
+        unjoined.filter_map(|it| it.server.as_mut()).for_each(|server| server.is_unjoined = true);
+    }
+    Ok(())
 }
 
 /// Whether the end of the member's proof has written the row about this return.

@@ -90,7 +90,10 @@ const fn distance(micros: i64) -> Duration {
 }
 
 /// A head that cannot be read counts as none, so that the hosts store theirs again.
-async fn read_head(conn: &mut Conn, clock_offset: i64) -> Result<Option<(Head, Duration)>, DbError> {
+pub(super) async fn read_head(
+    conn: &mut Conn,
+    clock_offset: i64,
+) -> Result<Option<(Head, Duration)>, DbError> {
     let since = conn.engine().now(clock_offset).sub(Expr::col("at"));
     let select = Query::select().column("head").expr(since).from(CONFIGURATION).take();
     let Some(mut row) =
