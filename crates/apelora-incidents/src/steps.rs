@@ -38,7 +38,7 @@ pub(crate) fn steps(failure: &Failure, rows: &[AuditRow], records: &[FenceRecord
         drafts.push(draft(
             failure.outage.noticed_at,
             SILENT,
-            format!("Apelora detects that {} is unreachable.", failure.member()),
+            format!("Apelora detects that {} is offline.", failure.member()),
         ));
     }
     drafts.extend(records.iter().filter(|record| record.permit_at.is_some()).flat_map(record_steps));

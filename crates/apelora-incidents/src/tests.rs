@@ -76,7 +76,7 @@ fn the_steps_name_who_was_told_and_who_acted() {
     let detail = detail(failure, &rows, Vec::new(), T + DAY);
     let expected = [
         (0, "s3 answers for the last time."),
-        (25, "Apelora detects that s3 is unreachable."),
+        (25, "Apelora detects that s3 is offline."),
         (30, "A power lock is placed: mine"),
         (40, "cluster.member.power_off. This is recorded 2 times."),
         (60, "1 instance runs again on other servers."),
