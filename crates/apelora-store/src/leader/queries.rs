@@ -171,6 +171,8 @@ impl Store {
     }
 
     /// Like [`Self::inventory`], for one member if it is given.
+    ///
+    /// It reads only that member's row. The leader replaces both rows of a move in one transaction.
     pub fn inventory_of<'a>(
         &'a self,
         member: Option<&'a MemberName>,
