@@ -60,10 +60,10 @@ pub use database_recovery::DatabaseRecovery;
 pub use deadline::with_deadline;
 pub use error::{ChangeError, Conflict, ConnectError, DatabaseMessage, Outage, StoreError, Unstorable};
 pub use leader::{
-    ConfirmedOff, CreatedNode, DatabaseSite, EvidenceRow, FenceRecord, GaleraComponent, LeaderConfig,
-    LeaderHandle, LeaseState, MemberDetails, MemberFlag, MemberNode, OffConfirmation, OpenOutages,
-    OperatorWriteError, PastState, ProofDetails, ProofQuery, RecordQuery, StatusRow, StoredCheck,
-    StoredInstance, StoredRecovery, TakenShutdownLock, TimedSample, Warning, WriteResult,
+    ClusterRows, ConfirmedOff, CreatedNode, DatabaseSite, EvidenceRow, FenceRecord, GaleraComponent,
+    LeaderConfig, LeaderHandle, LeaseState, MemberDetails, MemberFlag, MemberNode, OffConfirmation,
+    OpenOutages, OperatorWriteError, PastState, ProofDetails, ProofQuery, RecordQuery, StatusRow,
+    StoredCheck, StoredInstance, StoredRecovery, TakenShutdownLock, TimedSample, Warning, WriteResult,
 };
 pub use messages::{
     Announcement, AnnouncerState, AttemptResult, Claim, Delivery, QueuedMessage, StoredHoldEvent,

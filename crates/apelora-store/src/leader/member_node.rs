@@ -120,7 +120,10 @@ async fn with_entries(conn: &mut Conn, rows: &[NodeRow]) -> Result<Vec<NodeWithE
 }
 
 /// Reads the nodes of all `members`, with their entries.
-async fn read_with_entries(conn: &mut Conn, members: &MemberMap) -> Result<Vec<NodeWithEntries>, DbError> {
+pub(super) async fn read_with_entries(
+    conn: &mut Conn,
+    members: &MemberMap,
+) -> Result<Vec<NodeWithEntries>, DbError> {
     let links: Vec<_> = members.iter().map(|(name, member)| NodeLinks::new(name, member)).collect();
     let rows = read_nodes(conn, &links).await?;
     with_entries(conn, &rows).await
@@ -230,8 +233,7 @@ impl Store {
     pub fn member_nodes(&self) -> BoxFuture<'_, Result<BTreeMap<MemberName, MemberNode>, StoreError>> {
         Box::pin(async move {
             let (members, nodes) = self.members_and_nodes().await?;
-            let all = members.iter().map(|(name, member)| (name.clone(), member_node(name, member, &nodes)));
-            Ok(all.filter(|(_, node)| *node != MemberNode::default()).collect())
+            Ok(by_member(&members, &nodes))
         })
     }
 
@@ -281,6 +283,11 @@ impl Store {
             Ok(members.iter().filter(is_in_maintenance).cloned().collect())
         })
     }
+}
+
+pub(super) fn by_member(members: &MemberMap, nodes: &[NodeWithEntries]) -> BTreeMap<MemberName, MemberNode> {
+    let all = members.iter().map(|(name, member)| (name.clone(), member_node(name, member, nodes)));
+    all.filter(|(_, node)| *node != MemberNode::default()).collect()
 }
 
 fn member_node(name: &MemberName, member: &MemberWithProof, nodes: &[NodeWithEntries]) -> MemberNode {

@@ -12,6 +12,7 @@
 //! operator's transaction skips the lease and locks the member first, except in [`conditional_lock`].
 
 mod audit_rows;
+mod cluster_rows;
 mod conditional_lock;
 mod config;
 mod evidence;
@@ -66,6 +67,7 @@ use crate::engine::{Conn, DbError, Pools};
 use crate::{Store, StoreError};
 
 pub use apelora_status::leader_rows::{LeaseState, StatusRow};
+pub use cluster_rows::ClusterRows;
 pub use config::LeaderConfig;
 pub use member_node::MemberNode;
 pub use node_creation::CreatedNode;

@@ -127,7 +127,7 @@ fn db_time(at: UnixTime) -> DbTime {
 }
 
 /// Reads the tracker. One that cannot be read is started anew, because it must not keep the status from being published.
-async fn read_tracker(conn: &mut Conn) -> Result<OutageTracker, DbError> {
+pub(super) async fn read_tracker(conn: &mut Conn) -> Result<OutageTracker, DbError> {
     let select = Query::select().column("outages").from(STATUS).and_where(Expr::col("id").eq(1)).take();
     let text =
         conn.fetch_rows(STATUS, &select, &[CellKind::Text]).await?.next().and_then(|mut row| row.opt_text());

@@ -64,16 +64,8 @@ impl Store {
         Box::pin(async move {
             let mut conn = self.snapshot().await?;
             let read = async {
-                let now = clock::read(&mut conn, self.clock_offset()).await?;
                 let members = read_members(&mut conn, &entry_types::power_locking_names()).await?;
-                let mut checks = status_tables::checks(&mut conn, now).await?;
-                let stored = members.into_iter().map(|(name, m)| MemberDetails {
-                    row: m.model.row(now.as_duration()),
-                    proof: m.proof.map(|proof| proof.into_details(now)),
-                    check: checks.remove(&name),
-                    member: name,
-                });
-                Ok(stored.collect())
+                Ok(member_details(&mut conn, members, self.clock_offset()).await?)
             };
             let result = read.await;
             conn.rollback().await;
@@ -186,7 +178,26 @@ impl Store {
 }
 
 /// Reads all members, treating entries of the given types as power locks.
-async fn read_members(conn: &mut Conn, power_locking_types: &[String]) -> Result<MemberMap, DbError> {
+pub(super) async fn member_details(
+    conn: &mut Conn,
+    members: MemberMap,
+    clock_offset: i64,
+) -> Result<Vec<MemberDetails>, DbError> {
+    let now = clock::read(conn, clock_offset).await?;
+    let mut checks = status_tables::checks(conn, now).await?;
+    let stored = members.into_iter().map(|(name, m)| MemberDetails {
+        row: m.model.row(now.as_duration()),
+        proof: m.proof.map(|proof| proof.into_details(now)),
+        check: checks.remove(&name),
+        member: name,
+    });
+    Ok(stored.collect())
+}
+
+pub(super) async fn read_members(
+    conn: &mut Conn,
+    power_locking_types: &[String],
+) -> Result<MemberMap, DbError> {
     let mut members = member::read_all(conn).await?;
     member_node::load_guards(conn, &mut members, power_locking_types).await?;
     Ok(members)

@@ -30,21 +30,7 @@ const SUMMARY_MAX: usize = 250;
 impl Store {
     /// Reads the head and the reports. Returns `None` if the hosts share nothing.
     pub fn shared_configuration(&self) -> BoxFuture<'_, Result<Option<Shared>, StoreError>> {
-        Box::pin(async move {
-            let mut conn = self.reader().await?;
-            let Some((head, age)) = read_head(&mut conn, self.clock_offset()).await? else { return Ok(None) };
-            let since = conn.engine().now(self.clock_offset()).sub(Expr::col("at"));
-            let select = Query::select().columns(["name", "report"]).expr(since).from(HOST).take();
-            let mut shared = Shared { head, age, ..Shared::default() };
-            for mut row in
-                conn.fetch_rows(HOST, &select, &[CellKind::Text, CellKind::Text, CellKind::Int]).await?
-            {
-                let (name, report, age) =
-                    (row.text()?, serde_json::from_str(&row.text()?), distance(row.int()?));
-                shared.reports.extend(report.map(|report| (name, Reported { age, report })));
-            }
-            Ok(Some(shared))
-        })
+        Box::pin(async move { Ok(read_shared(&mut self.reader().await?, self.clock_offset()).await?) })
     }
 
     /// Makes `head` count, if the stored head still has the digest `expected`. Returns whether it had.
@@ -151,4 +137,16 @@ impl RetryableWrite for SwapHead<'_> {
         change_feed::insert(conn, stamp.change, change_feed::CONFIGURATION, "", stamp.at).await?;
         Ok(true)
     }
+}
+
+pub(super) async fn read_shared(conn: &mut Conn, clock_offset: i64) -> Result<Option<Shared>, DbError> {
+    let Some((head, age)) = read_head(conn, clock_offset).await? else { return Ok(None) };
+    let since = conn.engine().now(clock_offset).sub(Expr::col("at"));
+    let select = Query::select().columns(["name", "report"]).expr(since).from(HOST).take();
+    let mut shared = Shared { head, age, ..Shared::default() };
+    for mut row in conn.fetch_rows(HOST, &select, &[CellKind::Text, CellKind::Text, CellKind::Int]).await? {
+        let (name, report, age) = (row.text()?, serde_json::from_str(&row.text()?), distance(row.int()?));
+        shared.reports.extend(report.map(|report| (name, Reported { age, report })));
+    }
+    Ok(Some(shared))
 }

@@ -10,7 +10,7 @@ use sea_query::{Expr, ExprTrait, OnConflict, Order, Query};
 
 use super::transaction::insert_row;
 use crate::engine::clock::micros;
-use crate::engine::{DbError, Sql};
+use crate::engine::{Conn, DbError, Sql};
 use crate::{Cell, CellKind, Engine, Store, StoreError};
 
 const TABLE: &str = "apelora_worker";
@@ -159,24 +159,28 @@ impl Store {
 
     /// Reads the reports of the workers that still run. Leaves out those that this version cannot read.
     pub fn worker_reports(&self) -> BoxFuture<'_, Result<Vec<(HolderId, WorkerReport)>, StoreError>> {
-        Box::pin(async move {
-            let mut conn = self.reader().await?;
-            let (now, lifetime) = (conn.engine().now(self.clock_offset()), micros(REPORT_LIFETIME));
-            // A row from the future was written before the database's clock was set back.
-            let select = Query::select()
-                .columns(["holder", "report"])
-                .from(TABLE)
-                .and_where(Expr::col("at").between(now.clone().sub(lifetime), now.add(lifetime)))
-                .order_by("holder", Order::Asc)
-                .take();
-            let mut reports = Vec::new();
-            for mut row in conn.fetch_rows(TABLE, &select, &[CellKind::Text, CellKind::Text]).await? {
-                let holder = HolderId(row.uuid()?);
-                reports.extend(serde_json::from_str(&row.text()?).ok().map(|report| (holder, report)));
-            }
-            Ok(reports)
-        })
+        Box::pin(async move { Ok(read_reports(&mut self.reader().await?, self.clock_offset()).await?) })
     }
+}
+
+pub(super) async fn read_reports(
+    conn: &mut Conn,
+    clock_offset: i64,
+) -> Result<Vec<(HolderId, WorkerReport)>, DbError> {
+    let (now, lifetime) = (conn.engine().now(clock_offset), micros(REPORT_LIFETIME));
+    // A row from the future was written before the database's clock was set back.
+    let select = Query::select()
+        .columns(["holder", "report"])
+        .from(TABLE)
+        .and_where(Expr::col("at").between(now.clone().sub(lifetime), now.add(lifetime)))
+        .order_by("holder", Order::Asc)
+        .take();
+    let mut reports = Vec::new();
+    for mut row in conn.fetch_rows(TABLE, &select, &[CellKind::Text, CellKind::Text]).await? {
+        let holder = HolderId(row.uuid()?);
+        reports.extend(serde_json::from_str(&row.text()?).ok().map(|report| (holder, report)));
+    }
+    Ok(reports)
 }
 
 #[cfg(test)]

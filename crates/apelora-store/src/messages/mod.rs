@@ -7,7 +7,7 @@
 mod announcer;
 pub(crate) mod hold_events;
 mod outbox;
-mod targets;
+pub(crate) mod targets;
 
 pub use announcer::{Announcement, AnnouncerState, QueuedMessage};
 pub use hold_events::StoredHoldEvent;

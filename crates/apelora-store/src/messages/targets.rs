@@ -105,7 +105,7 @@ impl Store {
     }
 }
 
-async fn list(conn: &mut Conn, clock_offset: i64) -> Result<Vec<StoredTarget>, DbError> {
+pub(crate) async fn list(conn: &mut Conn, clock_offset: i64) -> Result<Vec<StoredTarget>, DbError> {
     use CellKind::{Bool, Int, Text};
     let waiting = format!("(SELECT COUNT(*) FROM {OUTBOX} WHERE {OUTBOX}.target_id = {TARGETS}.id)");
     let select = Query::select()
