@@ -109,7 +109,7 @@ groups:
           severity: warning
         annotations:
           summary: "A member is Offline, and a power lock keeps it from being powered off"
-          description: "Its instances do not start on other servers before it is fenced. `apelora member list` says who works on it. Ask who works there. If nobody does, and it is not booting: `apelora member work stop MEMBER --switch-off`. Another user's lock also needs `--note TEXT`."
+          description: "Its instances do not start on other servers before it is fenced. `apelora member list` says who works on it. If nobody works there, and it is not booting: `apelora member work stop MEMBER --switch-off`. Another user's lock also needs `--note TEXT`."
           runbook_url: "{{ $externalLabels.apelora_url }}/ui/docs/runbooks/planned-work#somebody-elses-lock"
 
       # At once: the member is switched off when its time has passed.
@@ -137,7 +137,7 @@ groups:
           severity: warning
         annotations:
           summary: "Planned maintenance on a member should be over, and its power is still locked"
-          description: "If it fails, it is not powered off. `apelora member list` says who works on it. Ask who works there. `apelora member work stop MEMBER` ends the lock, and `apelora member work start MEMBER --reason TEXT --until TIME` extends it, if its holder runs them. Others end it with `--note TEXT`."
+          description: "If it fails, it is not powered off. `apelora member list` says who works on it. `apelora member work stop MEMBER` ends the lock, and `apelora member work start MEMBER --reason TEXT --until TIME` extends it, if its holder runs them. Others end it with `--note TEXT`."
           runbook_url: "{{ $externalLabels.apelora_url }}/ui/docs/runbooks/planned-work#somebody-elses-lock"
 
       # Only the worker that leads reads BMCs; what another one remembers is old.

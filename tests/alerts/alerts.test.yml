@@ -178,7 +178,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "A member is Offline, and a power lock keeps it from being powered off"
-              description: "Its instances do not start on other servers before it is fenced. `apelora member list` says who works on it. Ask who works there. If nobody does, and it is not booting: `apelora member work stop MEMBER --switch-off`. Another user's lock also needs `--note TEXT`."
+              description: "Its instances do not start on other servers before it is fenced. `apelora member list` says who works on it. If nobody works there, and it is not booting: `apelora member work stop MEMBER --switch-off`. Another user's lock also needs `--note TEXT`."
               runbook_url: "https://apelora.example.org/ui/docs/runbooks/planned-work#somebody-elses-lock"
       - {alertname: ApeloraLockedMemberOffline, eval_time: 17m, exp_alerts: []}
       - {alertname: ApeloraPlannedWorkOverdue, eval_time: 9m, exp_alerts: []}
@@ -188,7 +188,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "Planned maintenance on a member should be over, and its power is still locked"
-              description: "If it fails, it is not powered off. `apelora member list` says who works on it. Ask who works there. `apelora member work stop MEMBER` ends the lock, and `apelora member work start MEMBER --reason TEXT --until TIME` extends it, if its holder runs them. Others end it with `--note TEXT`."
+              description: "If it fails, it is not powered off. `apelora member list` says who works on it. `apelora member work stop MEMBER` ends the lock, and `apelora member work start MEMBER --reason TEXT --until TIME` extends it, if its holder runs them. Others end it with `--note TEXT`."
               runbook_url: "https://apelora.example.org/ui/docs/runbooks/planned-work#somebody-elses-lock"
   - name: the wrong server went off, and an instance may run twice
     interval: 30s

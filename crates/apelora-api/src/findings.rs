@@ -2,6 +2,7 @@
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::reason::ReasonKind;
+use apelora_status::network_lease::RENEWAL_TIME;
 use apelora_status::text::{ReasonText as _, fill_in_member};
 use strum::{EnumString, IntoStaticStr, VariantArray};
 
@@ -46,7 +47,7 @@ impl Passing {
             Self::Never => 0,
             Self::Within(secs) => secs,
             Self::AtStart | Self::AtJoin => 60,
-            Self::OnRenewal => 6,
+            Self::OnRenewal => RENEWAL_TIME.as_secs(),
         }
     }
 }
@@ -95,7 +96,7 @@ findings! {
         "A server is evacuated, or locked for work or a repair; `down` if an evacuated one has instances down.", "";
     LockedAndSilent, Down, Never, LOCK,
         "Instances wait for a server that was locked after it had failed, or for ten minutes for any locked server.",
-        "Ask who works there. If nobody does, and it is not booting: `apelora member work stop MEMBER --switch-off`. \
+        "If nobody works there, and it is not booting: `apelora member work stop MEMBER --switch-off`. \
          Another user's lock also needs `--note TEXT`.";
     EvacuatedAndSilent, AtRisk, Never, FIRST_LOOK, "An evacuated server without a lock does not answer.",
         "Check it unless that is planned.";
@@ -104,7 +105,7 @@ findings! {
         "`apelora member work stop MEMBER` restores it. To keep it evacuated, lock it with `apelora member work start MEMBER \
          --reason TEXT`.";
     WorkOverdue, AtRisk, Never, LOCK, "A server's power lock is past its planned end.",
-        "Ask who works there. `apelora member work stop MEMBER` ends the lock, and `apelora member work start MEMBER \
+        "`apelora member work stop MEMBER` ends the lock, and `apelora member work start MEMBER \
          --reason TEXT --until TIME` extends it, if its holder runs them. Others end it with `--note TEXT`.";
     LockOverdue, AtRisk, Never, OLD_HOLDS, "In a site without a cluster, a power lock is past its planned end.",
         "Ask whether the work has ended.";
@@ -145,7 +146,7 @@ findings! {
     OnlyLinstorController, AtRisk, Never, SERVICES, "One server holds the only LINSTOR controller.",
         "Move it out of the cluster or let it fail over, and put its new address into \
          storage.linstor.controller_connection.";
-    OtherFailure, AtRisk, Never, None, "Another failure is under way.", "";
+    OtherFailure, AtRisk, Never, None, "Another server is failing over, or was fenced a moment ago.", "";
     MayBeSwapped, AtRisk, Never, AT_RISK, "A BMC could be that of an unreachable server.",
         "Bring the other server back, or remove it from the BMC map if it has left the cluster.";
     OnlyWorker, AtRisk, AtJoin, MORE_HOSTS, "A server's failure would end the last worker.",

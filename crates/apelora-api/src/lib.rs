@@ -19,7 +19,6 @@ mod member;
 mod member_detail;
 mod network_lease;
 mod notify;
-mod server_state;
 mod service;
 mod settings;
 mod state_history;
@@ -29,6 +28,7 @@ mod switch;
 mod work;
 
 pub use apelora_fencing::stored_rows::VoidReason;
+pub use apelora_status::condition::{ServerState, Severity};
 pub use audit::*;
 pub use availability::*;
 pub use capacity::*;
@@ -42,7 +42,6 @@ pub use member::*;
 pub use member_detail::*;
 pub use network_lease::*;
 pub use notify::*;
-pub use server_state::*;
 pub use service::*;
 pub use settings::*;
 pub use state_history::*;
@@ -65,7 +64,7 @@ mod tests {
     use apelora_fencing::stored_rows::{EvidenceTopic, RecordStatus};
     use apelora_fencing::write::RecordOutcome;
     use apelora_maintenance::Scope;
-    use apelora_status::document::PlanKind;
+    use apelora_status::instance::PlanKind;
     use serde::Serialize;
     use serde::de::DeserializeOwned;
 

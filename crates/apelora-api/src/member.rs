@@ -1,20 +1,20 @@
 //! The members of the cluster: `GET /apelora/v1/members`.
 
-use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
 use apelora_fencing::decide::Action;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::stored_rows::RecordStatus;
+use apelora_fencing::{MemberName, ReasonCode};
 use apelora_status::condition;
-use apelora_status::condition::MemberState;
-use apelora_status::document::{MapCondition, MapStatus};
+use apelora_status::document::MapCondition;
+use apelora_status::instance::InstanceStatus;
 use apelora_status::text::ReasonText as _;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{NetworkLease, ServerState};
+use crate::{FindingCode, NetworkLease, ServerState};
 
 /// All members of the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -94,14 +94,15 @@ pub struct Member {
 }
 
 impl Member {
-    /// The state as it is shown.
-    pub fn shown_state(&self) -> ServerState {
-        ServerState::of(self.condition.state, self.status.as_ref(), self.held, self.network_lease.as_ref())
+    /// Whether it is shown as fenced. The stored proof can be a pass ahead of that, and counts only if the state is unknown.
+    pub fn is_shown_fenced(&self) -> bool {
+        self.condition.state == ServerState::Fenced
+            || (self.condition.state == ServerState::Unknown && self.fenced)
     }
 
-    /// Whether its proof is `cut-off`: it sends nothing, but may still have power.
+    /// Whether it is fenced by its network lease: it sends nothing, but may still have power.
     pub fn is_cut_off(&self) -> bool {
-        self.proof.as_ref().is_some_and(|proof| proof.stands && proof.kind.is_cut_off())
+        self.is_shown_fenced() && self.proof.as_ref().is_some_and(|proof| proof.kind.is_cut_off())
     }
 
     /// Returns the power locks that people hold, without the shutdown lock.
@@ -126,13 +127,12 @@ impl Member {
 
     /// Whether the member is fenced, offline or unreachable.
     pub fn has_failed(&self) -> bool {
-        self.fenced || self.is_offline() || self.unresponsive || self.condition.state == MemberState::Silent
+        self.fenced || self.is_offline() || self.unresponsive || self.condition.is_silent()
     }
 
     /// Whether the member is away and not fenced, so that it could be powered off without a lock, even while it boots.
     pub fn needs_its_lock(&self) -> bool {
-        let is_away =
-            self.is_offline() || (self.is_evacuated() && self.condition.state == MemberState::Silent);
+        let is_away = self.is_offline() || (self.is_evacuated() && self.condition.is_silent());
         self.condition.may_be_booting || (is_away && !self.fenced)
     }
 
@@ -152,8 +152,15 @@ impl Member {
 pub struct Condition {
     /// `healthy`, `unprotected`, `silent`, `booting`, `locked`, `being_switched_off`, `not_proven_off`, `proven_off`,
     /// `restarting_elsewhere`, `evacuated`, `not_a_member` or `unknown`.
+    #[serde(rename = "state")]
+    pub code: String,
+    /// The state as it is shown, with the values of the status' `shown_state`.
+    #[serde(rename = "shown_state", default)]
     #[schema(value_type = String)]
-    pub state: MemberState,
+    pub state: ServerState,
+    /// Whether the member is fenced, and its instances are being restarted. Absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub failing_over: bool,
     /// Whether the condition lasts until an operator does something.
     pub needs_person: bool,
     /// Whether Apelora will power the member off, or bar it, automatically.
@@ -163,17 +170,36 @@ pub struct Condition {
     pub may_be_booting: bool,
     /// A code for the cause of the condition, such as what blocks the instance restarts.
     pub reason: Option<String>,
-    /// The condition in one sentence.
+    /// The condition, followed by advice.
     pub sentence: String,
-    /// The sentence without "not fenced", the command that confirms that the member is off, and a user's power
-    /// lock.
+    /// The condition alone, as a clause.
     pub brief: String,
 }
 
 impl Condition {
+    /// Words the `condition` of the member `name`. `instances` are those that the leader lists for it.
+    pub fn new(name: &MemberName, condition: &condition::Condition, instances: &[InstanceStatus]) -> Self {
+        Self {
+            code: condition.code().to_owned(),
+            state: condition.state(),
+            failing_over: condition.is_failing_over(),
+            needs_person: condition.needs_person,
+            will_be_switched_off: condition.will_be_fenced(),
+            may_be_booting: condition.may_be_booting,
+            reason: condition.reason().map(str::to_owned),
+            sentence: condition.sentence(name, instances),
+            brief: condition.brief(name, instances),
+        }
+    }
+
+    /// Whether it does not answer, and is neither locked nor fenced. A host that stands by may read this from another version.
+    pub fn is_silent(&self) -> bool {
+        self.code == FindingCode::Silent
+    }
+
     /// Why the member is not proven off, if it has been silent for too long.
     pub fn obstacle(&self) -> Option<ReasonCode> {
-        self.reason.as_ref().filter(|_| self.state == MemberState::NotProvenOff)?.parse().ok()
+        self.reason.as_ref().filter(|_| self.state == ServerState::NotFenced)?.parse().ok()
     }
 }
 
@@ -395,32 +421,5 @@ impl Reason {
             sentence: known.map(|code| code.sentence().to_owned()),
             remedy: known.map(|code| code.remedy().to_owned()),
         }
-    }
-}
-
-impl From<&MapStatus> for BmcMapStatus {
-    fn from(map: &MapStatus) -> Self {
-        Self {
-            condition: map.condition,
-            sha256: map.sha256.clone(),
-            problem: map.problem.clone(),
-            warnings: map.warnings.clone(),
-        }
-    }
-}
-
-impl From<condition::Condition> for Condition {
-    fn from(condition: condition::Condition) -> Self {
-        let condition::Condition {
-            state,
-            needs_person,
-            will_be_switched_off,
-            may_be_booting,
-            reason,
-            sentence,
-            brief,
-            ..
-        } = condition;
-        Self { state, needs_person, will_be_switched_off, may_be_booting, reason, sentence, brief }
     }
 }

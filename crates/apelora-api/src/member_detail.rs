@@ -2,11 +2,13 @@
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::Provider;
-use apelora_fencing::guard::Guard;
+use apelora_fencing::guard::{Finding, Guard};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::stored_rows::VoidReason;
-use apelora_status::document::{GuardStatus, MappedStatus, PlanKind};
+use apelora_status::document::MappedStatus;
+use apelora_status::instance::PlanKind;
+use apelora_status::text::{Describe as _, ReasonText as _};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -185,15 +187,16 @@ impl From<&MappedStatus> for MapEntry {
     }
 }
 
-impl From<&GuardStatus> for GuardOutcome {
-    fn from(guard: &GuardStatus) -> Self {
+impl GuardOutcome {
+    /// Words the result of a guard for `member`.
+    pub fn new(member: &str, finding: &Finding) -> Self {
         Self {
-            guard: guard.guard,
-            holds: guard.reason.is_none(),
-            reason: guard.reason,
-            sentence: guard.sentence.clone(),
-            values: guard.values.clone(),
-            remedy: guard.remedy.clone(),
+            guard: finding.guard,
+            holds: finding.holds(),
+            reason: finding.refusal,
+            sentence: finding.describe(),
+            values: Some(finding.measured.describe()).filter(|values| !values.is_empty()),
+            remedy: finding.refusal.map(|reason| reason.remedy_for(member)),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 pub use apelora_fencing::network_lease::{Unarmed, ValveGap};
 pub use apelora_lease::Valve;
-use apelora_status::network_lease::NetworkLeaseStatus;
+use apelora_status::network_lease::{BarredReboot, NetworkLeaseStatus};
 use apelora_status::text::UnarmedText as _;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -89,14 +89,16 @@ impl NetworkLease {
 
 impl From<&NetworkLeaseStatus> for NetworkLease {
     fn from(status: &NetworkLeaseStatus) -> Self {
+        let reboots_within_secs =
+            if let Some(BarredReboot::Within(secs)) = status.reboot { Some(secs) } else { None };
         Self {
             valve: status.valve,
             is_released: status.is_released,
             unarmed: status.unarmed,
-            clause: status.clause.clone(),
+            clause: status.clause(),
             unheard: status.unheard.iter().map(ToString::to_string).collect(),
-            reboots_within_secs: status.reboots_within_secs,
-            is_reboot_postponed: status.is_reboot_postponed,
+            reboots_within_secs,
+            is_reboot_postponed: status.reboot.is_some() && reboots_within_secs.is_none(),
             needs_locked_peers: status.needs_locked_peers,
             has_one_network: status.has_one_network,
             unanswered_addresses: status.unanswered_addresses.iter().map(ToString::to_string).collect(),

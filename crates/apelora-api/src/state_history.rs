@@ -1,6 +1,5 @@
 //! The state history of the members: `GET /apelora/v1/member-states`.
 
-use apelora_status::condition::MemberState;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -17,8 +16,7 @@ pub struct PastState {
     /// The name of the member.
     pub member: String,
     /// The state, as in the member's `condition`.
-    #[schema(value_type = String)]
-    pub state: MemberState,
+    pub state: String,
     /// Seconds since the state began.
     pub began_secs: f64,
     /// Seconds since the state ended. Null while it lasts.

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::restart_plan::Health;
 use apelora_status::Product;
-use apelora_status::condition::MemberState;
-pub use apelora_status::document::Activity;
 use apelora_status::foreign_text::shell_quote;
+pub use apelora_status::instance::Activity;
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
 use utoipa::ToSchema;
@@ -100,6 +99,9 @@ pub struct Brief {
     pub restarting: Vec<String>,
     /// The instances of members that are off which run on other members.
     pub restarted: Vec<String>,
+    /// The members that they run on, sorted by name. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restarted_on: Vec<String>,
     /// Those that ran, and were moved without a start.
     pub left_stopped: Vec<String>,
 }
@@ -159,12 +161,16 @@ pub struct ServerStatus {
     /// The member's name.
     pub name: String,
     /// The member's state, as in its `condition`.
-    #[schema(value_type = String)]
-    pub state: MemberState,
+    #[serde(rename = "state")]
+    pub code: String,
     /// The state as it is shown: `online`, `locked`, `evacuated`, `isolated`, `unreachable`, `offline`, `offline_locked`,
     /// `booting`, `being_fenced`, `fenced`, `not_fenced`, `not_a_member` or `unknown`.
+    #[serde(rename = "shown_state")]
     #[schema(value_type = String)]
-    pub shown_state: ServerState,
+    pub state: ServerState,
+    /// Whether it is fenced, and its instances are being restarted. Absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub failing_over: bool,
     /// That state and its cause, in one sentence.
     pub sentence: String,
     /// Whether its movable instances would run again automatically if it alone failed now.
@@ -274,12 +280,9 @@ impl Finding {
         if let Some(advice) = &self.advice {
             return advice.clone();
         }
-        let lead_in = self.command.as_ref().and_then(|it| self.sentence.strip_suffix(&format!(" `{it}`.")));
-        let text =
-            lead_in.map_or_else(|| self.sentence.clone(), |it| format!("{}:", it.trim_end_matches(':')));
         let member = self.members.first().filter(|_| self.needs_person);
         let show_member = member.map(|name| format!("apelora member show {}", shell_quote(name)));
-        Advice { text, command: self.command.clone().or(show_member), runbook: None }
+        Advice { text: self.sentence.clone(), command: self.command.clone().or(show_member), runbook: None }
     }
 
     /// The path of its runbook below `/ui/docs/`, if it has one.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
-use apelora_fencing::recovery::{InstanceId, Problem, RecoveryRow, RestartDetail, RestartStep};
+use apelora_fencing::recovery::{InstanceId, Problem, RestartDetail, RestartStep};
 use apelora_fencing::restart_plan::{Instance, Request, RestartPlan, StayReason};
 use apelora_fencing::stored_rows::MemberRow;
 use apelora_fencing::wait::Wait;
@@ -15,9 +15,8 @@ use apelora_leader::Supervisor;
 use apelora_leader::recovery::{
     Clearance, InstanceState, InstanceView, RecoveryView, RestartView, WARNING_DELAY,
 };
-use apelora_status::document::{InstanceStatus, PlanKind};
-use apelora_status::foreign_text::shell_quote;
-use apelora_status::text::{Describe as _, ObstacleText as _, StayText as _, instance_label};
+use apelora_status::instance::{InstanceState as State, InstanceStatus, Outlook, PlanKind};
+use apelora_status::text::{Describe as _, ObstacleText as _, instance_label};
 
 use self::activity::{autostart_time, describe_activity};
 
@@ -49,11 +48,8 @@ pub(crate) fn instances(recovery: RecoveryView<'_>, member: &MemberName) -> Vec<
         }
         for partner in restart.partners_down() {
             if let Some(status) = statuses.get_mut(partner).filter(|status| !status.needs_person) {
-                let moved = &restart.key.instance.name;
-                status.sentence = format!(
-                    "It cannot start, because it shares a volume with {moved}, which was moved away: move {moved} back to {member}, then start what should run."
-                );
-                (status.needs_person, status.waits_because) = (true, None);
+                status.state = State::PartnerMoved(restart.key.instance.name.to_string(), member.clone());
+                status.needs_person = true;
             }
         }
     }
@@ -120,11 +116,10 @@ fn planned_statuses<'a>(
         status.needs_person = is_proven_off && should_run && status.plan == PlanKind::Stay;
         let problem = entry.sighting.and_then(|sighting| sighting.problem.as_ref());
         if let Some(stall) = stall {
-            status = waiting(status, format!("The cluster cannot be read: {stall}."));
+            status.state = State::ClusterUnread(stall.to_string());
             status.needs_person = true;
         } else if let Some((problem, since)) = problem.filter(|_| supervisor.member(member).is_up()) {
-            status.sentence =
-                format!("{} The cluster does not show its settings: {problem}.", status.sentence);
+            status.state = State::SettingsUnread(problem.to_string());
             status.needs_person = entry.settings.is_none() && Wait::Settings.is_over(now.since(*since));
         } else if let Some((_, since)) = problem.filter(|_| is_evacuated && !is_proven_off)
             && entry.settings.map_or_else(
@@ -133,15 +128,8 @@ fn planned_statuses<'a>(
             )
             && Wait::Settings.is_over(now.since(*since))
         {
-            let ran = if entry.settings.is_some_and(|settings| settings.is_running) {
-                "still ran"
-            } else {
-                "may have run"
-            };
-            status.sentence = format!(
-                "It {ran} when {member} stopped answering. If {member} is off: `apelora member confirm-off {}`.",
-                shell_quote(member)
-            );
+            let has_run = entry.settings.is_some_and(|settings| settings.is_running);
+            status.state = State::Stranded { member: member.clone(), has_run };
             status.needs_person = true;
         }
         (id, status)
@@ -209,114 +197,43 @@ fn needs_person(recovery: RecoveryView<'_>, restart: RestartView<'_>) -> bool {
 
 fn progress(supervisor: &Supervisor, restart: RestartView<'_>) -> InstanceStatus {
     let RestartView { key, row, .. } = restart;
-    let stored_detail = row.detail.describe();
-    let status = restart_status(row);
-    let target = row.target.as_ref().map_or("another member", MemberName::as_str);
-    // It may quote an error of Incus, with names that a user of Incus chose.
-    let detail = apelora_status::foreign_text::quotable(stored_detail.trim_end_matches('.'));
-    let last_error = match row.attempts {
-        _ if detail.is_empty() => String::new(),
-        0 => format!(" Last error: {detail}."),
-        attempts => format!(" Failed attempts: {attempts}; the last one: {detail}."),
-    };
-    let sentence = match row.step {
-        RestartStep::Done => format!("It {detail}."),
-        RestartStep::Stays => stored_detail,
+    let outlook = match row.step {
         RestartStep::GaveUp | RestartStep::ProofLost
             if row.is_unresolved() && row.moved && restart.partners_down().next().is_none() =>
         {
-            format!("Given up: {detail}. If it is to stay stopped, set its boot.autostart to false.")
+            Outlook::Operator
         }
-        RestartStep::GaveUp | RestartStep::ProofLost => format!("Given up: {detail}."),
-        _ if supervisor.is_dry_run() => {
-            return waiting(status, "Apelora is in a dry run and restarts nothing.".to_owned());
+        RestartStep::Done | RestartStep::Stays | RestartStep::GaveUp | RestartStep::ProofLost => {
+            Outlook::Step
         }
-        _ if restart.has_no_target_left => {
-            format!(
-                "No server that can take it has started it. Apelora keeps trying on {target}.{last_error}"
-            )
-        }
-        // Here the detail is a whole sentence.
+        _ if supervisor.is_dry_run() => Outlook::DryRun,
+        _ if restart.has_no_target_left => Outlook::AnyStart,
         _ if row.target.is_none() || restart.earlier_clearances().any(|state| !state.is_safe()) => {
-            return waiting(status, stored_detail);
+            Outlook::Detail
         }
-        _ if restart.clearance() == Clearance::AwaitsBoot => format!(
-            "It was moved to {target}, and starts there once the uptime of {} shows a boot after the move.",
-            key.member
-        ),
-        RestartStep::Planned => format!("It is going to be moved to {target}.{last_error}"),
-        RestartStep::Moving => format!("It is being moved to {target}.{last_error}"),
-        RestartStep::Moved if !row.start => format!("It was moved to {target}.{last_error}"),
-        RestartStep::Moved => format!("It was moved to {target} and is going to be started.{last_error}"),
-        RestartStep::Starting => format!("It is on {target} and is being started.{last_error}"),
+        _ if restart.clearance() == Clearance::AwaitsBoot => Outlook::Boot(key.member.clone()),
+        _ => Outlook::Step,
     };
-    InstanceStatus { sentence, ..status }
-}
-
-fn waiting(status: InstanceStatus, cause: String) -> InstanceStatus {
-    InstanceStatus { sentence: format!("It waits. {cause}"), waits_because: Some(cause), ..status }
-}
-
-/// Describes a plan. `plan` is `None` while the members' capacity is unknown.
-fn plan_status(entry: InstanceView<'_>, plan: Option<RestartPlan>) -> InstanceStatus {
-    let stays_because = match plan {
-        Some(RestartPlan::Stay(reason)) => Some(reason),
-        _ => None,
-    };
-    let (kind, target, sentence) = match plan {
-        Some(RestartPlan::Restart(target)) => {
-            let sentence = format!("It would be moved to {target} and started there.");
-            (PlanKind::Restart, Some(target), sentence)
-        }
-        Some(RestartPlan::Move(target)) => {
-            let sentence = format!("It would be moved to {target} and left stopped, as configured.");
-            (PlanKind::Move, Some(target), sentence)
-        }
-        Some(RestartPlan::Stay(reason)) => (PlanKind::Stay, None, reason.sentence().to_owned()),
-        None => {
-            let should_run = entry.settings.is_some_and(Instance::should_run);
-            let kind = if should_run { PlanKind::Restart } else { PlanKind::Move };
-            (kind, None, "It has no plan yet, because the members' capacity has not been read.".to_owned())
-        }
-    };
-    InstanceStatus {
-        project: entry.id.project.to_string(),
-        name: entry.id.name.to_string(),
-        plan: kind,
-        target,
-        step: None,
-        sentence,
-        needs_person: false,
-        location: None,
-        activity: None,
-        stays_because,
-        valve_gap: None,
-        is_left_stopped: false,
-        is_exempt: false,
-        waits_because: None,
-    }
-}
-
-fn restart_status(row: &RecoveryRow) -> InstanceStatus {
-    let kind = match (row.step, row.start) {
+    let plan = match (row.step, row.start) {
         (RestartStep::Stays, _) => PlanKind::Stay,
         (_, true) => PlanKind::Restart,
         (_, false) => PlanKind::Move,
     };
     InstanceStatus {
-        project: row.project.clone(),
-        name: row.instance.clone(),
-        plan: kind,
-        target: row.target.clone(),
         step: Some(row.step),
-        sentence: String::new(),
-        needs_person: false,
-        location: None,
-        activity: None,
-        stays_because: None,
-        valve_gap: None,
-        is_left_stopped: false,
-        is_exempt: false,
-        waits_because: None,
+        state: State::Restart { outlook, attempts: row.attempts, detail: row.detail.describe() },
+        ..InstanceStatus::new(&row.project, &row.instance, plan, row.target.clone())
     }
+}
+
+/// Describes a plan. `plan` is `None` while the members' capacity is unknown.
+fn plan_status(entry: InstanceView<'_>, plan: Option<RestartPlan>) -> InstanceStatus {
+    let (kind, target, stays_because) = match plan {
+        Some(RestartPlan::Restart(target)) => (PlanKind::Restart, Some(target), None),
+        Some(RestartPlan::Move(target)) => (PlanKind::Move, Some(target), None),
+        Some(RestartPlan::Stay(reason)) => (PlanKind::Stay, None, Some(reason)),
+        None if entry.settings.is_some_and(Instance::should_run) => (PlanKind::Restart, None, None),
+        None => (PlanKind::Move, None, None),
+    };
+    InstanceStatus { stays_because, ..InstanceStatus::new(&entry.id.project, &entry.id.name, kind, target) }
 }

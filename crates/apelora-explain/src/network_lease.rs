@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use apelora_fencing::network_lease::{Unarmed, unanswered_addresses};
+use apelora_fencing::time::millis;
 use apelora_fencing::{BootTime, MemberName};
 use apelora_leader::supervisor::Supervisor;
 use apelora_lease::roster::peers_for_proof;
 use apelora_lease::{Phase, Reboot, Report, Round, Valve};
-use apelora_status::network_lease::NetworkLeaseStatus;
-use apelora_status::text::UnarmedText as _;
-use apelora_status::time::format_downtime;
+use apelora_status::network_lease::{BarredReboot, NetworkLeaseStatus, RENEWAL_TIME};
 
 /// How long a silent agent needs nobody. By then, the cluster lists a failed server as Offline, and systemd has replaced
 /// an agent that hangs.
@@ -28,44 +27,30 @@ pub(crate) fn network_lease_status(
     let (name, round) = (member.as_str(), supervisor.round(now).map(|(_, round)| round));
     let report = round.and_then(|round| round.report(name));
     let unarmed = round.map_or(Some(Unarmed::NotAsked), |round| why_unarmed(supervisor, now, round, member));
-    let hindrance = report.and_then(|report| report.hindrance.as_deref());
-    let reboot = report.and_then(|report| report.own.reboot);
-    let clause = match (unarmed, hindrance, reboot) {
-        (None, ..) => "it is armed".to_owned(),
-        (.., Some(reboot)) => {
-            let when = match (reboot, view.lease_wish(now)) {
-                (Reboot::Within(left), _) => format!("within {}", format_downtime(left.as_secs())),
-                (Reboot::Postponed, Some(Err(Unarmed::DryRun))) => {
-                    "when the dry run ends, unless it is locked".to_owned()
-                }
-                (Reboot::Postponed, Some(Err(_))) => "when its lock ends".to_owned(),
-                (Reboot::Postponed, _) => "in a moment".to_owned(),
-            };
-            format!(
-                "its boot is barred, so it sends nothing; it reboots by itself {when}, without a shutdown"
-            )
-        }
-        (Some(Unarmed::Hindered), Some(hindrance), _) => apelora_status::foreign_text::quotable(hindrance),
-        (Some(unarmed), ..) => unarmed.clause(),
-    };
+    let reboot =
+        report.and_then(|report| report.own.reboot).map(|reboot| match (reboot, view.lease_wish(now)) {
+            (Reboot::Within(left), _) => BarredReboot::Within(left.as_secs()),
+            (Reboot::Postponed, Some(Err(Unarmed::DryRun))) => BarredReboot::AfterDryRun,
+            (Reboot::Postponed, Some(Err(_))) => BarredReboot::AfterLock,
+            (Reboot::Postponed, _) => BarredReboot::Soon,
+        });
     let has_no_valve = report.is_some_and(Report::stays_released);
     let unheard = round.into_iter().flat_map(|round| round.unheard_by(name)).map(MemberName::from);
     let addresses = round.map_or(&[][..], |round| round.addresses(name));
     let unanswered = round.map(|round| unanswered_addresses(round, name)).unwrap_or_default();
     Some(NetworkLeaseStatus {
         valve: report.map(|report| report.valve),
-        last_valve: if report.is_none() { view.last_valve() } else { None },
+        last_valve: if report.is_none() { view.last_valve().map(|(valve, _)| valve) } else { None },
+        may_open_within_ms: view.last_valve().and_then(|(valve, since)| {
+            let left = RENEWAL_TIME.checked_sub(now.since(since))?;
+            matches!(valve, Valve::Closed | Valve::HoldsIncus).then(|| millis(left))
+        }),
         is_released: round.is_some_and(|round| !round.has(name))
             || (has_no_valve && view.lease_wish(now) != Some(Ok(()))),
         unarmed,
-        clause,
+        hindrance: report.and_then(|report| report.hindrance.as_deref()).map(str::to_owned),
         unheard: unheard.filter(|peer| supervisor.member(peer).is_up()).collect(),
-        reboots_within_secs: if let Some(Reboot::Within(left)) = reboot {
-            Some(left.as_secs())
-        } else {
-            None
-        },
-        is_reboot_postponed: reboot == Some(Reboot::Postponed),
+        reboot,
         needs_locked_peers: view.needs_locked_peers(now),
         has_one_network: !addresses.is_empty() && addresses.len() - unanswered.len() <= 1,
         unanswered_addresses: unanswered,

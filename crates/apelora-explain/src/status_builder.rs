@@ -25,7 +25,7 @@ use crate::forecast::forecasts;
 use crate::instances::away::away_instances;
 use crate::instances::{instances, stopped_by_evacuation};
 use crate::network_lease::network_lease_status;
-use crate::situation::{PowerLock, Situation};
+use crate::situation::Situation;
 
 /// How long after a member its worker and its database server may need to be back.
 const SETTLING_TIME: Duration = Duration::from_secs(120);
@@ -37,8 +37,6 @@ pub struct PassNotes {
     pub map_problem: Option<String>,
     /// Warnings about a valid BMC map.
     pub map_warnings: Vec<String>,
-    /// The maintenance entries that forbid switching members off.
-    pub power_locks: BTreeMap<MemberName, PowerLock>,
     /// The program that has answered; `None` if none has.
     pub product: Option<Product>,
 }
@@ -150,17 +148,10 @@ impl StatusBuilder {
     }
 
     /// Builds the document, without the worker's name and settings and the members' health.
-    ///
-    /// `wall_clock` is the time since the Unix epoch.
-    pub fn build(
-        &self,
-        (now, wall_clock): (BootTime, Duration),
-        supervisor: &Supervisor,
-        recovery: &Recovery,
-    ) -> StatusDocument {
+    pub fn build(&self, now: BootTime, supervisor: &Supervisor, recovery: &Recovery) -> StatusDocument {
         let mut forecasts = forecasts(recovery.view(now, supervisor));
         let names = supervisor.world().into_iter().flat_map(|world| &world.members).map(|facts| &facts.name);
-        let members = names.filter_map(|name| self.member((now, wall_clock), supervisor, recovery, name));
+        let members = names.filter_map(|name| self.member(now, supervisor, recovery, name));
         let pass = supervisor.world().zip(supervisor.decided_at()).map(|(world, decided_at)| PassStatus {
             age_ms: millis(now.since(decided_at)),
             responder: self.view.as_ref().map(|view| view.responder().clone()),
@@ -197,7 +188,7 @@ impl StatusBuilder {
     /// Describes one member of the latest pass, without its forecast.
     pub fn member(
         &self,
-        (now, wall_clock): (BootTime, Duration),
+        now: BootTime,
         supervisor: &Supervisor,
         recovery: &Recovery,
         name: &MemberName,
@@ -219,6 +210,7 @@ impl StatusBuilder {
         let recovery = recovery.view(now, supervisor);
         let (instances, dry_run) = (instances(recovery, name), supervisor.is_dry_run());
         let was_sent = self.switched.contains(name);
+        let network_lease = network_lease_status(supervisor, now, name);
         let situation = Situation {
             world,
             facts: world.members.iter().find(|facts| facts.name == *name)?,
@@ -240,7 +232,7 @@ impl StatusBuilder {
                 .map(|since| now.since(since)),
             instances: &instances,
             check: check.as_ref().filter(|_| !member.is_check_outdated()),
-            lock: self.notes.power_locks.get(name),
+            reboot: network_lease.as_ref().and_then(|lease| lease.reboot),
             has_storage_lease: supervisor
                 .settings()
                 .storage_leases
@@ -249,10 +241,8 @@ impl StatusBuilder {
                 .is_some_and(|host| host.watchdog),
             dry_run,
             product: self.notes.product.unwrap_or_default(),
-            now: wall_clock,
         };
-        let (condition, is_flapping) = (situation.condition(), situation.is_flapping());
-        let (sentence, guards) = (situation.decision(), situation.guards());
+        let (condition, failure) = (situation.condition(), situation.failure());
         // A power-off may take effect after its member was listed as Online once more.
         let is_known_unsent = member.alive_at().is_some() && situation.facts.last_send.is_none();
         let power = |(at, power): &(BootTime, PowerState)| PowerStatus {
@@ -263,8 +253,8 @@ impl StatusBuilder {
             member: name.clone(),
             condition,
             action: verdict.action,
-            sentence,
-            guards,
+            failure,
+            guards: verdict.findings.to_vec(),
             check,
             power: self.powers.get(name).map(power),
             health: None,
@@ -272,13 +262,11 @@ impl StatusBuilder {
             has_stopped_answering: member.has_stopped_answering(),
             may_be_returning: member.may_be_returning(now),
             has_just_returned: has_just_returned(member, now),
-            is_flapping,
             was_sent_power_off: (was_sent || is_known_unsent).then_some(was_sent),
             instances,
             forecast: None,
-            network_lease: network_lease_status(supervisor, now, name),
+            network_lease,
             away: away_instances(recovery, name),
-            needs_restore: member.needs_restore(now),
             stopped_by_evacuation: stopped_by_evacuation(recovery, name),
         })
     }
@@ -290,22 +278,11 @@ impl StatusBuilder {
             MapState::Valid(map) => (MapCondition::Valid, Some(map)),
         };
         let entries = map.into_iter().flat_map(|map| map.iter());
-        let mut warnings = self.notes.map_warnings.clone();
-        if let (Some(map), Some(view)) = (map, &self.view) {
-            for (member, _) in map.iter().filter(|(member, _)| view.status(member).is_none()) {
-                warnings.push(format!(
-                    "The map names {member}, which is not a member of the cluster: correct or remove the entry."
-                ));
-            }
-            for listed in view.members().iter().filter(|listed| map.get(&listed.name).is_none()) {
-                warnings.push(format!("The map does not name {}: it cannot be powered off.", listed.name));
-            }
-        }
         MapStatus {
             condition,
             sha256: map.map(|map| map.sha().to_string()),
             problem: self.notes.map_problem.clone(),
-            warnings,
+            warnings: self.notes.map_warnings.clone(),
             members: entries.map(|(member, entry)| mapped_status(member, entry)).collect(),
         }
     }
@@ -318,8 +295,8 @@ fn has_just_returned(member: MemberView<'_>, now: BootTime) -> bool {
     member.is_up() && back_at.is_some_and(|at| now.since(at) < SETTLING_TIME)
 }
 
-/// Returns one sentence for each lockspace whose leases are unusable, or whose locks cannot be taken over.
-pub fn storage_lease_problems(supervisor: &Supervisor) -> Vec<String> {
+/// Returns the lockspaces whose leases are unusable, or whose locks cannot be taken over.
+pub fn storage_lease_problems(supervisor: &Supervisor) -> Vec<storage_lease::LockspaceProblem> {
     // Leases are observed only together with the member list.
     let Some(view) = supervisor.view() else { return Vec::new() };
     let names = view.members().iter().map(|listed| &listed.name);

@@ -31,7 +31,7 @@ pub enum ListedStatus {
 }
 
 /// The status of a member that is evacuated, or is being evacuated or restored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum EvacuationStatus {
     /// The status `Evacuated`: Incus has moved or stopped the member's instances.
     Evacuated,

@@ -88,7 +88,7 @@ impl Guard {
 }
 
 /// The value that a guard checked.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum MeasuredValue {
     /// The guard is a yes/no check, so there is no value to report.
     Flag,
@@ -111,7 +111,7 @@ pub enum MeasuredValue {
 }
 
 /// The result of one guard for one member.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Finding {
     /// The guard that was evaluated.
     pub guard: Guard,

@@ -1,12 +1,13 @@
 //! The reasons why a proof of fencing does not allow restarts now. The leader finds them, and stores some with a restart.
 
+use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
 use crate::MemberName;
 use crate::cluster_view::{Healing, ListedStatus};
 
 /// Why instances of a member may not be restarted elsewhere now.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub enum Obstacle {
     /// This worker does not lead, or has not finished a pass yet.

@@ -1,12 +1,13 @@
 //! The ways in which a fence record stops a member.
 
+use serde::{Deserialize, Serialize};
 use strum::VariantArray;
 
 use crate::write::AuditAction;
 use crate::{ProofKind, ReasonCode};
 
 /// How a member is being stopped. Match it without a wildcard, so that a new way is not taken for a power-off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, VariantArray)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, VariantArray)]
 pub enum Way {
     /// Its BMC switches it off.
     PowerOff,

@@ -57,8 +57,8 @@ pub(crate) struct TrackedMember {
     pub(crate) valve_sign: Option<(BootTime, ValveSign)>,
     /// Since when its lease agent has answered no round.
     pub(crate) agent_silent_since: Option<BootTime>,
-    /// The valve in its lease agent's latest report. It is for display only.
-    pub(crate) last_valve: Option<apelora_lease::Valve>,
+    /// The valve in its lease agent's latest report, and since when it has reported that. It is for display only.
+    pub(crate) last_valve: Option<(apelora_lease::Valve, BootTime)>,
     /// The bar that belongs to the member's proof.
     pub(crate) bar: Option<BarOfProof>,
     /// For how long this leader has been able to send that bar, and when it last counted.

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use apelora_api::Status;
-use apelora_status::condition::MemberState;
+use apelora_api::{ServerState, Status};
 use apelora_status::time::format_duration;
 use serde::{Deserialize, Serialize};
 
@@ -79,10 +78,9 @@ impl ProofMemory {
 
 /// Whether a summary may still report the member.
 fn may_be_off(status: &Status, member: &str) -> bool {
-    use MemberState::{BeingSwitchedOff, ProvenOff, RestartingElsewhere, Unknown};
+    use ServerState::{BeingFenced, Fenced, Unknown};
     let state = status.server(member).map(|server| server.state);
-    !shows_members(status)
-        || matches!(state, Some(BeingSwitchedOff | RestartingElsewhere | ProvenOff | Unknown))
+    !shows_members(status) || matches!(state, Some(BeingFenced | Fenced | Unknown))
 }
 
 /// `missed` has the age of each member's newest proof.

@@ -7,11 +7,10 @@ mod outages;
 
 use std::time::Duration;
 
-use apelora_api::{Finding, Level, ServerStatus, Status};
+use apelora_api::{Finding, Level, ServerState, ServerStatus, Status};
 use apelora_fencing::restart_plan::Health;
 use apelora_maintenance::json::{format_iso, parse_iso};
 use apelora_maintenance::{Entry, HoldChange, HoldEvent, Scope, WindowChange};
-use apelora_status::condition::MemberState;
 
 use crate::Topic::{
     AllClear, HealthChanged, HoldsChanged, RecoveryFinished, RecoveryMissed, Reminder, TargetAdded,
@@ -36,11 +35,20 @@ fn finding(code: &str, level: Level, needs_person: bool, members: &[&str]) -> Fi
 }
 
 /// A cluster of s1 to s3 in which s3 has the state `s3`.
-fn status(s3: MemberState, findings: &[Finding], down: &[&str]) -> Status {
+fn status(s3: &str, findings: &[Finding], down: &[&str]) -> Status {
+    let state = match s3 {
+        "healthy" | "unprotected" => ServerState::Online,
+        "silent" => ServerState::Offline,
+        "being_switched_off" => ServerState::BeingFenced,
+        "not_proven_off" => ServerState::NotFenced,
+        "proven_off" | "restarting_elsewhere" => ServerState::Fenced,
+        same => serde_json::from_value(same.into()).unwrap(),
+    };
     let server = |name: &str| ServerStatus {
         name: name.to_owned(),
-        state: if name == "s3" { s3 } else { MemberState::Healthy },
-        shown_state: apelora_api::ServerState::Online,
+        code: if name == "s3" { s3 } else { "healthy" }.to_owned(),
+        state: if name == "s3" { state } else { ServerState::Online },
+        failing_over: name == "s3" && s3 == "restarting_elsewhere",
         sentence: String::new(),
         protected: findings.is_empty(),
         why_unprotected: None,
@@ -74,28 +82,28 @@ fn status(s3: MemberState, findings: &[Finding], down: &[&str]) -> Status {
 }
 
 fn protected() -> Status {
-    status(MemberState::Healthy, &[finding("a_note", Level::Protected, false, &[])], &[])
+    status("healthy", &[finding("a_note", Level::Protected, false, &[])], &[])
 }
 
-fn handling(state: MemberState, down: &[&str]) -> Status {
+fn handling(state: &str, down: &[&str]) -> Status {
     let others = finding("second_failure", Level::AtRisk, true, &["s1", "s2"]);
-    status(state, &[finding(state.as_str(), Level::Down, false, &["s3"]), others], down)
+    status(state, &[finding(state, Level::Down, false, &["s3"]), others], down)
 }
 
 fn silent() -> Status {
-    status(MemberState::Silent, &[finding("silent", Level::Down, false, &["s3"])], &["a", "b"])
+    status("silent", &[finding("silent", Level::Down, false, &["s3"])], &["a", "b"])
 }
 
 fn off() -> Status {
-    status(MemberState::ProvenOff, &[finding("proven_off", Level::Down, true, &["s3"])], &["b"])
+    status("proven_off", &[finding("proven_off", Level::Down, true, &["s3"])], &["b"])
 }
 
 fn no_leader() -> Status {
-    status(MemberState::Unknown, &[finding("no_leader", Level::Down, true, &[])], &[])
+    status("unknown", &[finding("no_leader", Level::Down, true, &[])], &[])
 }
 
 fn without_view(code: &str, level: Level, needs_person: bool) -> Status {
-    status(MemberState::Unknown, &[finding(code, level, needs_person, &[])], &[])
+    status("unknown", &[finding(code, level, needs_person, &[])], &[])
 }
 
 fn cannot_tell() -> Status {
@@ -106,7 +114,7 @@ fn cannot_tell() -> Status {
 fn no_room(has_planned_work: bool) -> Status {
     let mut findings = vec![finding("no_room", Level::AtRisk, !has_planned_work, &["s1"])];
     findings.extend(has_planned_work.then(|| finding("planned_work", Level::AtRisk, false, &["s3"])));
-    status(MemberState::Healthy, &findings, &[])
+    status("healthy", &findings, &[])
 }
 
 /// An announcer with two targets: `all` gets everything, and `pager` only what needs a person.
@@ -223,10 +231,10 @@ fn a_recovery_is_one_alarm_one_summary_and_the_all_clear() {
     let mut rig = Rig::new();
     let began = rig.now;
     rig.play(&silent(), 30);
-    rig.play(&handling(MemberState::BeingSwitchedOff, &["a", "b"]), 15);
+    rig.play(&handling("being_switched_off", &["a", "b"]), 15);
     rig.play(&off(), 1);
-    rig.play(&handling(MemberState::RestartingElsewhere, &["a", "b"]), 20);
-    rig.play(&handling(MemberState::RestartingElsewhere, &["b"]), 20);
+    rig.play(&handling("restarting_elsewhere", &["a", "b"]), 20);
+    rig.play(&handling("restarting_elsewhere", &["b"]), 20);
     rig.play(&off(), 600);
     rig.play(&protected(), 60);
     assert_eq!(rig.topics("all"), [VerdictChanged, RecoveryFinished, AllClear]);
@@ -264,8 +272,7 @@ fn a_recovery_holds_back_neither_another_emergency_nor_its_own_for_long() {
 
     let mut rig = Rig::new();
     rig.play(&silent(), 20);
-    let stuck =
-        status(MemberState::RestartingElsewhere, &[finding("no_room", Level::Down, true, &["s3"])], &["b"]);
+    let stuck = status("restarting_elsewhere", &[finding("no_room", Level::Down, true, &["s3"])], &["b"]);
     rig.play(&stuck, 121);
     assert_eq!(rig.topics("pager"), [VerdictChanged]);
 }
@@ -274,13 +281,10 @@ fn a_recovery_holds_back_neither_another_emergency_nor_its_own_for_long() {
 fn only_a_failure_of_another_server_is_a_further_problem() {
     let call = |code, member| finding(code, Level::Down, true, &[member]);
     let mut rig = Rig::new();
-    rig.play(&status(MemberState::NotProvenOff, &[call("not_proven_off", "s3")], &[]), 60);
-    rig.play(&status(MemberState::ProvenOff, &[call("proven_off", "s3")], &[]), 60);
+    rig.play(&status("not_proven_off", &[call("not_proven_off", "s3")], &[]), 60);
+    rig.play(&status("proven_off", &[call("proven_off", "s3")], &[]), 60);
     assert!(rig.contents("pager").iter().all(|content| !content.is_second_alert));
-    rig.play(
-        &status(MemberState::ProvenOff, &[call("not_proven_off", "s2"), call("proven_off", "s3")], &[]),
-        60,
-    );
+    rig.play(&status("proven_off", &[call("not_proven_off", "s2"), call("proven_off", "s3")], &[]), 60);
     let latest = *rig.contents("pager").last().unwrap();
     assert!(latest.is_second_alert);
     assert_eq!(latest.runbook.as_deref(), Some("runbooks/night#a-member-is-silent-and-not-proven-off"));
@@ -292,7 +296,7 @@ fn each_urgency_alternates_between_its_own_alerts() {
     let call = |member| finding("not_proven_off", Level::Down, true, &[member]);
     let mut rig = Rig::new();
     for calls in [vec![], vec![call("s3")], vec![call("s2"), call("s3")], vec![]] {
-        let state = if calls.is_empty() { MemberState::Healthy } else { MemberState::NotProvenOff };
+        let state = if calls.is_empty() { "healthy" } else { "not_proven_off" };
         rig.play(&status(state, &[calls, vec![risk.clone()]].concat(), &[]), 600);
     }
     let flags: Vec<_> = rig.contents("pager").iter().map(|content| content.is_second_alert).collect();
@@ -304,9 +308,9 @@ fn each_urgency_alternates_between_its_own_alerts() {
 fn a_second_risk_is_a_further_problem() {
     let risks = |members| [finding("bmc_unreachable", Level::AtRisk, true, members)];
     let mut rig = Rig::new();
-    rig.play(&status(MemberState::Healthy, &risks(&["s3"]), &[]), 600);
-    rig.play(&status(MemberState::Healthy, &risks(&["s2", "s3"]), &[]), 600);
-    rig.play(&status(MemberState::Healthy, &risks(&["s1", "s2", "s3"]), &[]), 600);
+    rig.play(&status("healthy", &risks(&["s3"]), &[]), 600);
+    rig.play(&status("healthy", &risks(&["s2", "s3"]), &[]), 600);
+    rig.play(&status("healthy", &risks(&["s1", "s2", "s3"]), &[]), 600);
     let flags: Vec<_> = rig.contents("pager").iter().map(|content| content.is_second_alert).collect();
     assert_eq!(flags, [false, true, false]);
 }
@@ -327,8 +331,8 @@ fn a_person_is_reminded_every_four_hours_until_the_all_clear() {
 fn the_short_steps_of_a_repair_do_not_call_the_person_again() {
     let mut rig = Rig::new();
     rig.play(&off(), 600);
-    rig.play(&status(MemberState::Booting, &[finding("booting", Level::Down, true, &["s3"])], &["b"]), 9);
-    rig.play(&status(MemberState::Unprotected, &[finding("guard", Level::AtRisk, true, &["s3"])], &[]), 9);
+    rig.play(&status("booting", &[finding("booting", Level::Down, true, &["s3"])], &["b"]), 9);
+    rig.play(&status("unprotected", &[finding("guard", Level::AtRisk, true, &["s3"])], &[]), 9);
     rig.play(&protected(), 11);
     assert_eq!(rig.topics("pager"), [RecoveryFinished, AllClear]);
 }
@@ -345,10 +349,7 @@ fn a_new_leader_causes_no_second_summary() {
 #[test]
 fn planned_work_causes_no_reminder() {
     let mut rig = Rig::new();
-    rig.play(
-        &status(MemberState::Locked, &[finding("locked", Level::AtRisk, false, &["s3"])], &[]),
-        9 * HOUR,
-    );
+    rig.play(&status("locked", &[finding("locked", Level::AtRisk, false, &["s3"])], &[]), 9 * HOUR);
     assert_eq!((rig.topics("all"), rig.topics("pager")), (vec![VerdictChanged], vec![]));
 }
 
@@ -391,7 +392,7 @@ fn the_failure_of_one_server_does_not_delay_the_all_clear_of_the_next() {
             finding("not_minority", Level::AtRisk, false, &others),
         ];
         rig.sent.clear();
-        rig.play(&status(MemberState::Healthy, &findings, &[]), 20);
+        rig.play(&status("healthy", &findings, &[]), 20);
         rig.play(&protected(), 11);
         assert_eq!(rig.topics("all"), [VerdictChanged, AllClear], "{failed}");
     }
@@ -412,7 +413,7 @@ fn flapping_hides_no_real_failure() {
 
 #[test]
 fn two_causes_that_take_turns_do_not_flood() {
-    let cause = |code| status(MemberState::Unprotected, &[finding(code, Level::AtRisk, true, &["s3"])], &[]);
+    let cause = |code| status("unprotected", &[finding(code, Level::AtRisk, true, &["s3"])], &[]);
     let mut rig = Rig::new();
     for _ in 0..100 {
         rig.play(&cause("bmc_slow"), 30);
@@ -519,9 +520,8 @@ fn a_call_stands_during_planned_work_on_another_server() {
 
 #[test]
 fn changes_that_are_no_news_do_not_flood() {
-    let urgent =
-        |state: MemberState| status(state, &[finding(state.as_str(), Level::Down, true, &["s3"])], &[]);
-    let turns = [urgent(MemberState::NotProvenOff), urgent(MemberState::Booting)];
+    let urgent = |state: &str| status(state, &[finding(state, Level::Down, true, &["s3"])], &[]);
+    let turns = [urgent("not_proven_off"), urgent("booting")];
     for statuses in [turns, [no_room(false), no_room(true)]] {
         for seconds in [15, 100, 400] {
             let mut rig = Rig::new();
@@ -539,11 +539,8 @@ fn changes_that_are_no_news_do_not_flood() {
 fn the_long_steps_of_a_repair_do_not_delay_the_all_clear() {
     let mut rig = Rig::new();
     rig.play(&off(), 600);
-    rig.play(&status(MemberState::Booting, &[finding("booting", Level::Down, true, &["s3"])], &["b"]), 60);
-    rig.play(
-        &status(MemberState::Healthy, &[finding("starting", Level::AtRisk, false, &["s3"])], &["b"]),
-        60,
-    );
+    rig.play(&status("booting", &[finding("booting", Level::Down, true, &["s3"])], &["b"]), 60);
+    rig.play(&status("healthy", &[finding("starting", Level::AtRisk, false, &["s3"])], &["b"]), 60);
     rig.play(&protected(), 11);
     assert_eq!(rig.topics("pager").last(), Some(&AllClear));
 }
@@ -561,8 +558,7 @@ fn different_troubles_of_the_cluster_are_no_relapse() {
 #[test]
 fn the_crash_of_a_server_with_a_stuck_instance_is_bad_news() {
     let mut rig = Rig::new();
-    let stuck =
-        status(MemberState::Healthy, &[finding("instances_down", Level::Down, true, &["s3"])], &["a"]);
+    let stuck = status("healthy", &[finding("instances_down", Level::Down, true, &["s3"])], &["a"]);
     rig.play(&stuck, 60);
     rig.play(&silent(), 3);
     assert_eq!(rig.contents("all").last().unwrap().title, "Failure detected: s3");
@@ -594,7 +590,7 @@ fn a_proof_with_a_summary_or_from_before_the_first_target_causes_no_message() {
     rig.prove_off("s3", 0);
     rig.play(&silent(), 5);
     rig.proofs[0].age = Duration::from_secs(60);
-    rig.play(&handling(MemberState::RestartingElsewhere, &["b"]), 60);
+    rig.play(&handling("restarting_elsewhere", &["b"]), 60);
     rig.play(&off(), 60);
     rig.play(&protected(), 60);
     assert_eq!(rig.topics("all"), [TargetAdded, VerdictChanged, RecoveryFinished, AllClear]);
@@ -620,7 +616,7 @@ fn the_commands_in_a_sentence_stay_fit_to_be_copied() {
         "A ` and `rm x`. If it is off: `apelora member confirm-off s3.lan`, or `apelora bmc check`.";
     let finding = Finding { sentence: sentence.to_owned(), ..finding("a", Level::Down, true, &["s3"]) };
     let mut rig = Rig::new();
-    rig.play(&status(MemberState::NotProvenOff, &[finding], &[]), 3);
+    rig.play(&status("not_proven_off", &[finding], &[]), 3);
     // The first is that of the finding's advice.
     let commands = ["apelora member show s3", "apelora member confirm-off s3.lan", "apelora bmc check"];
     assert_eq!(rig.contents("all")[0].commands, commands);
@@ -638,7 +634,7 @@ fn a_message_names_the_next_command_once() {
         with_command("b", "apelora x", "B."),
     ];
     let mut rig = Rig::new();
-    rig.play(&status(MemberState::Unprotected, &findings, &[]), 3);
+    rig.play(&status("unprotected", &findings, &[]), 3);
     assert_eq!(rig.contents("all")[0].lines[1..], ["Run:", "`apelora bmc check`", "B.", "`apelora x`"]);
 }
 
@@ -669,8 +665,7 @@ fn a_double_run_reaches_every_target_at_once_even_during_a_recovery() {
 
 #[test]
 fn a_finding_that_often_passes_calls_only_after_a_minute() {
-    let only_database =
-        status(MemberState::Healthy, &[finding("only_database", Level::AtRisk, true, &["s1"])], &[]);
+    let only_database = status("healthy", &[finding("only_database", Level::AtRisk, true, &["s1"])], &[]);
     let mut rig = Rig::new();
     rig.play(&only_database, 55);
     rig.play(&protected(), 60);
@@ -682,10 +677,7 @@ fn a_finding_that_often_passes_calls_only_after_a_minute() {
 #[test]
 fn the_first_message_of_a_failure_is_about_that_failure() {
     let mut rig = Rig::new();
-    rig.play(
-        &status(MemberState::Healthy, &[finding("only_database", Level::AtRisk, true, &["s1"])], &[]),
-        15,
-    );
+    rig.play(&status("healthy", &[finding("only_database", Level::AtRisk, true, &["s1"])], &[]), 15);
     rig.play(&silent(), 5);
     let titles: Vec<_> = rig.sent.iter().map(|(_, _, content)| content.title.as_str()).collect();
     assert_eq!(titles, ["Failure detected: s3"]);
@@ -697,7 +689,7 @@ fn a_call_during_a_recovery_waits_for_its_summary_only_while_the_restarts_go_on(
         let mut rig = Rig::new();
         rig.play(&silent(), 30);
         let call = finding("restarting_elsewhere", Level::Down, true, &["s3"]);
-        let mut status = status(MemberState::RestartingElsewhere, &[call], &["a"]);
+        let mut status = status("restarting_elsewhere", &[call], &["a"]);
         status.servers[2].stalled = stalled;
         rig.play(&status, seconds - 1);
         assert_eq!(rig.topics("pager"), []);

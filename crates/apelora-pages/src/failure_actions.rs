@@ -1,8 +1,7 @@
 //! What a person can do about a failed server at once: lock it, confirm that it is off, or open its BMC.
 
-use apelora_api::{Finding, FindingCode as Code, MapEntry, MemberDetail};
+use apelora_api::{Finding, FindingCode as Code, MapEntry, MemberDetail, ServerState};
 use apelora_fencing::bmc_map::Provider;
-use apelora_status::condition::MemberState;
 use maud::{Markup, html};
 
 use crate::form::{FormAction, submit};
@@ -23,7 +22,7 @@ pub(crate) fn render(viewer: &Viewer, finding: &Finding, detail: &MemberDetail, 
         return html! {};
     }
     let is_counting_down = member.condition.will_be_switched_off
-        && member.condition.state != MemberState::BeingSwitchedOff
+        && member.condition.state != ServerState::BeingFenced
         && !member.has_work_lock();
     html! {
         @if is_counting_down && may_lock {

@@ -10,16 +10,14 @@ use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::stored_rows::{EvidenceTopic, RecordStatus};
 use apelora_incidents::format_offset;
 use apelora_maintenance::json::parse_iso;
-use apelora_status::condition::MemberState;
-use apelora_status::document::PlanKind;
+use apelora_status::instance::PlanKind;
 use apelora_status::text::ReasonText as _;
 use maud::{Markup, html};
 
+use crate::documents;
 use crate::incidents::incident_url;
-use crate::lock_text::expected_fencing_verb;
-use crate::text::{count, prose, sentence, server_url, url_encode};
+use crate::text::{capitalize, count, prose, sentence, server_url, url_encode};
 use crate::time_format::PageTime;
-use crate::{documents, network_lease};
 
 const REPAIR_RUNBOOK: &str = "runbooks/night#bring-a-failed-server-back";
 
@@ -114,11 +112,7 @@ fn current_record(detail: &MemberDetail) -> Option<&FenceRecord> {
 
 /// The proof that the server is off now. The stored rows can be a pass ahead of the state that the page shows.
 fn current_proof(detail: &MemberDetail) -> Option<&StoredProof> {
-    let is_fenced = match detail.member.shown_state() {
-        ServerState::Unknown => detail.member.fenced,
-        state => state == ServerState::Fenced,
-    };
-    detail.proofs.first().filter(|_| is_fenced)
+    detail.proofs.first().filter(|_| detail.member.is_shown_fenced())
 }
 
 /// The incarnation whose failure the page shows. It is the previous one while the leader has not reported the return.
@@ -192,29 +186,17 @@ fn may_have_been_switched_off(detail: &MemberDetail) -> bool {
     })
 }
 
-/// Builds the step for a server that is not proven off.
+/// Builds the step for a server that is not fenced.
 fn fencing_step(detail: &MemberDetail) -> FailureStep {
-    use StepProgress::{InProgress, Stuck};
-    let (member, condition) = (&detail.member, &detail.member.condition);
-    let open = current_record(detail).filter(|record| record.final_at.is_none());
-    let is_under_way = condition.state == MemberState::BeingSwitchedOff;
-    let is_barring = match open.map(FenceRecord::way) {
-        Some(Way::Bar) => true,
-        Some(Way::PowerOff) | None => is_under_way && network_lease::is_barred(member),
+    let condition = &detail.member.condition;
+    let is_stuck = condition.needs_person
+        || matches!(condition.state, ServerState::NotFenced | ServerState::OfflineLocked);
+    let text = match condition.state {
+        state if !state.is_silent() => &capitalize(state.label()),
+        _ if condition.will_be_switched_off => "Is fenced unless it comes back",
+        _ => "Not fenced yet",
     };
-    match condition.state {
-        _ if is_barring => step(InProgress, "Being fenced: its network lease is expiring", None),
-        // An open record that has sent nothing may be one more attempt at a dead BMC.
-        _ if is_under_way || open.is_some_and(|record| record.status == RecordStatus::Sent) => {
-            step(InProgress, "Being fenced", None)
-        }
-        MemberState::Booting => step(InProgress, "Booting, or hanging", None),
-        _ if member.held => step(Stuck, "Locked, and not fenced", None),
-        _ if condition.will_be_switched_off => {
-            step(InProgress, format!("Is {} unless it comes back", expected_fencing_verb(member)), None)
-        }
-        _ => step(Stuck, "Not fenced", None),
-    }
+    step(if is_stuck { StepProgress::Stuck } else { StepProgress::InProgress }, text, None)
 }
 
 /// Returns the instances that are taken from the server after its current failure, with their progress.
@@ -273,11 +255,10 @@ fn restart_step(clock: Stopwatch<'_>, detail: &MemberDetail) -> FailureStep {
     let (done, total) =
         (restarts.iter().filter(|(_, restart)| restart.step == RestartStep::Done).count(), restarts.len());
     let note = Some(restart_counts(&restarts));
-    let state = detail.member.condition.state;
     let will_move = |instance| has_plan(instance, PlanKind::Restart) || has_plan(instance, PlanKind::Move);
     let can_move = detail.instances.iter().any(will_move);
     // The first restart is recorded a few seconds after the server is proven off.
-    let is_expected = state == MemberState::RestartingElsewhere || can_move;
+    let is_expected = detail.member.condition.failing_over || can_move;
     let needs_person = detail.member.condition.needs_person;
     match (done, total) {
         // A person may be needed only for the instances that cannot move.

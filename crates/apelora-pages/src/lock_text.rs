@@ -6,21 +6,13 @@ use maud::{Markup, html};
 use crate::layout::Section;
 use crate::member_state::is_alive;
 
-const BY_LEASE: &str = "fenced by its network lease";
-
 /// Names what Apelora does to `member` if it fails, such as "fenced by its BMC".
 pub(crate) const fn fencing_verb(member: &Member) -> &'static str {
     match (&member.provider, &member.network_lease) {
         (_, None) => "fenced by its BMC",
-        (None, Some(_)) => BY_LEASE,
+        (None, Some(_)) => "fenced by its network lease",
         (Some(_), Some(_)) => "fenced by its BMC or its network lease",
     }
-}
-
-/// Names what Apelora is about to do to a failed `member`. A BMC whose latest reading has failed does not count.
-pub(crate) fn expected_fencing_verb(member: &Member) -> &'static str {
-    let has_bmc_failed = member.check.as_ref().is_some_and(|check| !check.good);
-    if has_bmc_failed && member.network_lease.is_some() { BY_LEASE } else { fencing_verb(member) }
 }
 
 /// Renders the effect of a lock. It mentions only the means that the server has.
@@ -33,7 +25,7 @@ pub(crate) fn effect(member: &Member) -> Markup {
             (false, Some(_)) => "bar it. ",
             (true, Some(_)) => "power it off or bar it. ",
         }
-        @if member.fenced {
+        @if member.is_shown_fenced() {
             "The lock does not undo the proof, and stops no restart."
         } @else {
             @if !is_alive(member) && lease.is_some_and(|lease| !lease.is_released) {

@@ -1,8 +1,7 @@
 //! The status badge of a server: a short label, a colour and a shape.
 
-use apelora_api::{Finding, Member, Severity, Status};
+use apelora_api::{Finding, Member, ServerState, Severity, Status};
 use apelora_fencing::cluster_view::ListedStatus;
-use apelora_status::condition::MemberState;
 use maud::{Markup, html};
 
 use crate::text::{capitalize, sentence};
@@ -46,7 +45,7 @@ pub(crate) fn badge(tone: Tone, label: &str) -> Markup {
 
 /// Returns the severity and label of a server's status badge.
 pub(crate) fn tone_and_label(status: &Status, member: &Member) -> (Tone, String) {
-    let state = member.shown_state();
+    let state = member.condition.state;
     let tone = Tone::from(state.severity());
     let is_urgent = tone != Tone::Fine && status.findings_about(&member.name).any(Finding::is_urgent);
     (if is_urgent { Tone::Wrong } else { tone }, capitalize(state.label()))
@@ -78,17 +77,10 @@ pub(crate) fn is_reading_current(member: &Member, age_secs: f64) -> bool {
 pub(crate) fn has_failed(status: &Status, member: &Member) -> bool {
     let is_planned = || member.held && status.server(&member.name).is_some_and(|server| server.planned_work);
     match member.condition.state {
-        MemberState::NotProvenOff
-        | MemberState::ProvenOff
-        | MemberState::RestartingElsewhere
-        | MemberState::BeingSwitchedOff
-        | MemberState::Booting => true,
-        MemberState::Silent => !is_planned(),
-        MemberState::Locked => !is_alive(member) && !is_planned(),
-        MemberState::Unprotected
-        | MemberState::Evacuated
-        | MemberState::Unknown
-        | MemberState::NotAMember
-        | MemberState::Healthy => false,
+        ServerState::NotFenced | ServerState::Fenced | ServerState::BeingFenced | ServerState::Booting => {
+            true
+        }
+        ServerState::Offline | ServerState::OfflineLocked | ServerState::Unreachable => !is_planned(),
+        _ => false,
     }
 }

@@ -1,7 +1,7 @@
 //! The card "Network lease" of a server's page.
 
+use apelora_api::ServerState;
 use apelora_api::{Member, NetworkLease, ServerStatus, Status, Unarmed, Valve};
-use apelora_status::condition::MemberState;
 use maud::{Markup, html};
 
 use crate::documents;
@@ -9,11 +9,6 @@ use crate::member_state::{Tone, badge, is_alive};
 use crate::text::{join, prose, sentence};
 
 const MANUAL: &str = "network-lease";
-
-/// Whether the member's boot is barred.
-pub(crate) fn is_barred(member: &Member) -> bool {
-    member.network_lease.as_ref().is_some_and(NetworkLease::is_barred)
-}
 
 /// Renders the state of the valve.
 pub(crate) fn valve(lease: &NetworkLease) -> Markup {
@@ -47,7 +42,7 @@ pub(crate) fn self_fencing(lease: &NetworkLease) -> Markup {
 /// Tells a person who works on a running server whether its cables may be pulled.
 pub(crate) fn work_advice(status: &Status, member: &Member) -> Markup {
     let would_close = |server: &&ServerStatus| {
-        matches!(server.state, MemberState::Healthy | MemberState::Unprotected | MemberState::Evacuated)
+        matches!(server.state, ServerState::Online | ServerState::Isolated | ServerState::Evacuated)
             && server
                 .network_lease
                 .as_ref()

@@ -8,7 +8,6 @@ use apelora_api::{
 use apelora_fencing::Way;
 use apelora_fencing::proof::PowerState;
 use apelora_maintenance::entry_types::POWER_LOCK;
-use apelora_status::condition::MemberState;
 use maud::{Markup, html};
 
 use crate::failure_timeline::{self, protocol_name};
@@ -92,7 +91,7 @@ pub fn server(viewer: &Viewer, page: &ServerPage<'_>, permissions: &ServerPermis
                 p { "Your account may not confirm that " (member.name) " is off." }
             }
         }
-        @if permissions.end_boot && may_be_booting(member) { (end_boot_card(viewer, member)) }
+        @if permissions.end_boot && member.condition.may_be_booting { (end_boot_card(viewer, member)) }
         @if has_failed(status, member) { (failure_timeline::card(clock, detail, page.incidents, true)) }
         @if findings.iter().all(|finding| finding.code != FindingCode::MayRunTwice) { (verdict::away(status.product, server.into_iter(), true)) }
         @if member.has_work_lock() { (planned_work_card(viewer, status, detail, &permissions.holds)) }
@@ -140,7 +139,7 @@ fn headline(status: &Status, detail: &MemberDetail) -> Headline {
     }
     let (tone, _) = member_state::tone_and_label(status, member);
     let server = status.server(name);
-    let state = member.shown_state();
+    let state = member.condition.state;
     let sentence = server.map(|server| server.sentence.clone()).filter(|sentence| !sentence.is_empty());
     let title = sentence.unwrap_or_else(|| format!("{name} is {}.", state.label()));
     let is_urgent = status.findings_about(name).any(Finding::is_urgent);
@@ -153,7 +152,7 @@ fn headline(status: &Status, detail: &MemberDetail) -> Headline {
         _ => Headline::new(tone, title),
     };
     // The finding about a failure has the same explanation.
-    let has_finding = status.findings_about(name).any(|it| it.code == member.condition.state.as_str());
+    let has_finding = status.findings_about(name).any(|it| it.code == member.condition.code);
     let is_plain = matches!(state, ServerState::Online | ServerState::Fenced | ServerState::NotAMember)
         || (is_alive(member) && !is_only_shutting_down(member));
     if has_finding || is_plain { headline } else { headline.with_detail(member_state::explanation(member)) }
@@ -162,8 +161,8 @@ fn headline(status: &Status, detail: &MemberDetail) -> Headline {
 /// Whether the server's instances can restart only after an operator confirms that the server is off.
 pub(crate) fn may_be_confirmed(member: &Member) -> bool {
     let no_power_off_pending =
-        matches!(member.condition.state, MemberState::NotProvenOff | MemberState::Locked)
-            || (member.condition.state == MemberState::Silent && !member.condition.will_be_switched_off);
+        matches!(member.condition.state, ServerState::NotFenced | ServerState::OfflineLocked)
+            || (member.condition.state.is_silent() && !member.condition.will_be_switched_off);
     no_power_off_pending && !member.online && !member.fenced && !is_alive(member)
 }
 
@@ -306,7 +305,7 @@ fn planned_work_card(
     // Each person has a lock of their own.
     let may_begin = member.work_locks().all(|lock| !lock.belongs_to(&viewer.name))
         && permissions.add.contains(&POWER_LOCK)
-        && member.condition.state != MemberState::NotAMember;
+        && member.condition.state != ServerState::NotAMember;
     html! {
         @if member.has_work_lock() || may_begin {
             section #work.card {
@@ -399,16 +398,6 @@ fn start_work_form(viewer: &Viewer, status: &Status, detail: &MemberDetail) -> M
                 (submit(FormAction::StartWork, "main", "Begin"))
             }
         }
-    }
-}
-
-/// Whether Apelora gives a silent member time to boot.
-fn may_be_booting(member: &Member) -> bool {
-    match member.condition.state {
-        _ if member.condition.may_be_booting => true,
-        MemberState::Booting => true,
-        MemberState::Locked => is_only_shutting_down(member) && !is_alive(member),
-        _ => false,
     }
 }
 

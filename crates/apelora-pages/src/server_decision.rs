@@ -1,17 +1,15 @@
 //! The card of a server's page that says whether it is switched off, and which guards prevent that.
 
-use apelora_api::{Member, MemberDetail};
+use apelora_api::{Member, MemberDetail, ServerState};
 use apelora_fencing::guard::Guard;
 use apelora_fencing::reason::ReasonKind;
-use apelora_status::condition::MemberState;
 use apelora_status::text::ReasonText as _;
 use maud::{Markup, html};
 
-use crate::lock_text::expected_fencing_verb;
-use crate::member_state::is_alive;
+use crate::guards;
+use crate::member_state::explanation;
 use crate::text::prose;
 use crate::time_format::PageTime;
-use crate::{guards, network_lease};
 
 /// Renders the card.
 pub(crate) fn card(clock: PageTime, detail: &MemberDetail) -> Markup {
@@ -22,9 +20,9 @@ pub(crate) fn card(clock: PageTime, detail: &MemberDetail) -> Markup {
             @if !detail.leader.sees_members() {
                 h2 { "Power-off" }
                 p { "The safety checks need a recent member list, and this page has none." }
-            } @else if let Some((note, obvious)) = outlook(member) {
+            } @else if let Some(obvious) = expected_refusals(member) {
                 h2 { "Power-off" }
-                p { (note) }
+                p { (prose(&explanation(member))) }
                 (guards::list(&detail.guards, obvious))
             } @else if let Some(reason) = bmc_failure {
                 h2 { "Why it is not fenced" }
@@ -45,34 +43,18 @@ pub(crate) fn card(clock: PageTime, detail: &MemberDetail) -> Markup {
     }
 }
 
-/// Says what happens to the member, and which failing guards are no problem then. `None` if its power-off is blocked.
-fn outlook(member: &Member) -> Option<(String, &'static [Guard])> {
+/// Returns the guards whose refusal is no problem in the member's state; `None` if its power-off is blocked.
+fn expected_refusals(member: &Member) -> Option<&'static [Guard]> {
     use Guard::{BmcPause, Loop, Mapping, Offline, PowerLock, Proof, Single};
-    let is_under_way = member.condition.state == MemberState::BeingSwitchedOff;
-    let (note, obvious): (&str, &[Guard]) = if member.is_cut_off() {
-        (
-            "Its network lease has ended, so it sends nothing, but it may still have power.",
-            &[Proof, Loop, Offline, Single, Mapping, BmcPause],
-        )
-    } else if member.fenced {
-        ("It is fenced, so it needs no further power-off.", &[Proof, Loop, Offline, Single, BmcPause])
-    } else if is_under_way && network_lease::is_barred(member) {
-        ("Its boot is barred, and its network lease is running out.", &[Single, Mapping, BmcPause])
-    } else if is_under_way {
-        ("It is being fenced.", &[Single])
-    } else if is_alive(member) && !member.protected_by.is_empty() {
+    Some(match member.condition.state {
+        ServerState::Fenced => &[Proof, Loop, Offline, Single, Mapping, BmcPause],
+        // The guards may be a pass behind the state.
+        ServerState::BeingFenced => &[Single, Mapping, BmcPause],
+        ServerState::Locked | ServerState::OfflineLocked => &[PowerLock, Offline],
         // Without a BMC, the network lease protects it.
-        ("It is online, so it is not fenced.", &[Offline, Mapping])
-    } else if is_alive(member) {
-        ("It is online, so it is not fenced.", &[Offline])
-    } else if member.held {
-        ("It is locked, so it is not powered off.", &[PowerLock, Offline])
-    } else if member.condition.will_be_switched_off {
-        // The guard `offline` counts from the first listing as Offline, and the rest of the page from the last answer.
-        let note = format!("It is {} unless it comes back.", expected_fencing_verb(member));
-        return Some((note, &[Offline, Mapping, BmcPause]));
-    } else {
-        return None;
-    };
-    Some((note.to_owned(), obvious))
+        ServerState::Online if !member.protected_by.is_empty() => &[Offline, Mapping],
+        ServerState::Online | ServerState::Isolated | ServerState::Evacuated => &[Offline, PowerLock],
+        _ if member.condition.will_be_switched_off => &[Offline, Mapping, BmcPause],
+        _ => return None,
+    })
 }

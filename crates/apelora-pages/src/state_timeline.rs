@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use apelora_api::{Leader, PastState};
-use apelora_status::condition::MemberState;
 use maud::{Markup, html};
 
 use crate::form::Form;
@@ -44,7 +43,7 @@ impl TimelineSpan {
     /// Returns the shortest span that holds the latest failure, or without one all of `states`.
     fn fitting(states: &[PastState]) -> Self {
         let is_failure = |past: &&PastState| {
-            class_and_label(past.state).is_some_and(|(class, _)| !matches!(class, "fine" | "work"))
+            class_and_label(&past.state).is_some_and(|(class, _)| !matches!(class, "fine" | "work"))
         };
         let began = match states.iter().rfind(is_failure) {
             Some(latest) => {
@@ -70,18 +69,16 @@ struct Segment {
     ended_secs: f64,
 }
 
-/// Returns the CSS class and label for a state, or `None` if the state is not drawn.
-const fn class_and_label(state: MemberState) -> Option<(&'static str, &'static str)> {
-    match state {
-        MemberState::Healthy | MemberState::Unprotected => Some(("fine", "online")),
-        MemberState::Evacuated | MemberState::Locked => Some(("work", "locked or evacuated")),
-        MemberState::Silent | MemberState::Booting | MemberState::BeingSwitchedOff => {
-            Some(("wait", "offline"))
-        }
-        MemberState::NotProvenOff => Some(("wrong", "not fenced")),
-        MemberState::ProvenOff | MemberState::RestartingElsewhere => Some(("off", "fenced")),
-        MemberState::Unknown | MemberState::NotAMember => None,
-    }
+/// Returns the CSS class and label for a stored state, or `None` if the state is not drawn.
+fn class_and_label(state: &str) -> Option<(&'static str, &'static str)> {
+    Some(match state {
+        "healthy" | "unprotected" => ("fine", "online"),
+        "evacuated" | "locked" => ("work", "locked or evacuated"),
+        "silent" | "booting" | "being_switched_off" => ("wait", "offline"),
+        "not_proven_off" => ("wrong", "not fenced"),
+        "proven_off" | "restarting_elsewhere" => ("off", "fenced"),
+        _ => return None,
+    })
 }
 
 /// Renders the timeline, or nothing if `states` is empty.
@@ -91,7 +88,7 @@ pub(crate) fn card(leader: &Leader, states: &[PastState], span: Option<TimelineS
     let known_until = if leader.current { 0.0 } else { leader.status_age_secs.unwrap_or_default() };
     let mut lanes: BTreeMap<&str, Vec<Segment>> = BTreeMap::new();
     for past in states {
-        let Some((class, label)) = class_and_label(past.state) else { continue };
+        let Some((class, label)) = class_and_label(&past.state) else { continue };
         let (began_secs, ended_secs) = (past.began_secs, past.ended_secs.unwrap_or(known_until));
         let lane = lanes.entry(&past.member).or_default();
         if ended_secs > span.secs() {

@@ -35,24 +35,9 @@ pub(crate) fn prose(text: &str) -> Markup {
     };
     html! {
         @for (i, part) in pairs.split('`').enumerate() {
-            @if i % 2 == 1 { code { (part) } } @else { (with_times(part)) }
+            @if i % 2 == 1 { code { (part) } } @else { (part) }
         }
         @if let Some(rest) = rest { "`" (rest) }
-    }
-}
-
-/// Marks times such as `19:22 UTC`, which `live.js` converts to the user's time zone.
-fn with_times(text: &str) -> Markup {
-    const ZONE: &str = " UTC";
-    let is_time = |time: &str| matches!(time.as_bytes(), [a, b, b':', c, d] if [a, b, c, d].iter().all(|digit| digit.is_ascii_digit()));
-    html! {
-        @for part in text.split_inclusive(ZONE) {
-            @let split = part.strip_suffix(ZONE).and_then(|part| part.rsplit_once(' '));
-            @match split.filter(|(_, time)| is_time(time)) {
-                Some((before, time)) => { (before) " " span data-utc=(time) { (time) (ZONE) } }
-                None => (part),
-            }
-        }
     }
 }
 
@@ -161,14 +146,6 @@ mod tests {
         ] {
             assert_eq!(prose(text).into_string(), html, "{text}");
         }
-    }
-
-    #[test]
-    fn times_in_sentences_are_marked_for_the_script() {
-        assert_eq!(
-            prose("booting (until 19:22 UTC), at 1:2 UTC").into_string(),
-            r#"booting (until <span data-utc="19:22">19:22 UTC</span>), at 1:2 UTC"#
-        );
     }
 
     #[test]

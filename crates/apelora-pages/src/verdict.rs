@@ -21,7 +21,7 @@ const OPEN_MAX: usize = 6;
 
 /// The verdict as the headline of a page, followed by the instances that a failure concerns.
 pub(crate) fn headline(status: &Status) -> Headline {
-    let Brief { restarting, restarted, left_stopped, .. } = &status.brief;
+    let Brief { restarting, restarted, restarted_on, left_stopped, .. } = &status.brief;
     let down: Vec<_> = status.down.iter().filter(|name| !restarting.contains(name)).cloned().collect();
     let down_tone = if tone(status) == Tone::Wrong { Tone::Wrong } else { Tone::Wait };
     let groups = [
@@ -34,7 +34,10 @@ pub(crate) fn headline(status: &Status) -> Headline {
     let headline = Headline::new(tone(status), status.title());
     status.brief.outlook.iter().fold(headline, Headline::with_detail).with_rest(html! {
         @if !groups.is_empty() {
-            dl #affected.facts { @for (tone, label, group) in groups { dt { (badge(tone, label)) } dd { (names(group)) } } }
+            dl #affected.facts { @for (tone, label, group) in groups { dt { (badge(tone, label)) } dd {
+                (names(group))
+                @if tone == Tone::Fine && !restarted_on.is_empty() { " on " (names(restarted_on)) }
+            } } }
         }
     })
 }
@@ -147,9 +150,9 @@ fn item(finding: &Finding, server: Option<&str>, actions: Actions<'_>) -> Markup
     let shown_server = finding
         .members
         .first()
-        .filter(|name| command == Some(&format!("apelora member show {name}")) && !text.ends_with(':'))
+        .filter(|name| command == Some(&format!("apelora member show {name}")))
         .map(String::as_str);
-    let shows_instances = command == Some("apelora instance list") && !text.ends_with(':');
+    let shows_instances = command == Some("apelora instance list");
     let links = html! {
         @if let Some((text, path)) = runbook { a href=(documents::url(path)) { (text) } " " }
         @if let Some(name) = shown_server.filter(|name| Some(*name) != server) {

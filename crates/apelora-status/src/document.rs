@@ -1,27 +1,26 @@
 //! The status document that the leader publishes for people and programs.
 //!
-//! The document is informational and affects no decision. Only the version that wrote it reads it. Ages are relative
-//! to the time at which it was written.
+//! The document is informational and affects no decision. It has typed facts, and quotes only the errors of files and
+//! other systems. Only the version that wrote it reads it. Ages are relative to the time at which it was written.
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::decide::Action;
 use apelora_fencing::decision_input::World;
-use apelora_fencing::guard::{Finding, Guard};
+use apelora_fencing::guard::Finding;
 use apelora_fencing::ids::{MemberName, RecordId};
-use apelora_fencing::network_lease::ValveGap;
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::recovery::RestartStep;
-use apelora_fencing::restart_plan::{Capacity, Health, StayReason};
+use apelora_fencing::restart_plan::{Capacity, Health};
 use serde::{Deserialize, Serialize};
 
 use crate::Product;
 use crate::condition::Condition;
 use crate::forecast::Forecast;
+use crate::instance::InstanceStatus;
 use crate::layout::Layout;
 use crate::network_lease::NetworkLeaseStatus;
-use crate::text::Describe as _;
-use crate::text::ReasonText as _;
+use crate::storage_lease::LockspaceProblem;
+use crate::text::{ReasonText as _, describe_decision};
 
 /// The status document, which the leader publishes in the database.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -44,8 +43,8 @@ pub struct StatusDocument {
     pub settings: Vec<SettingStatus>,
     /// Where storage leases would not do what they are configured for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub lease_problems: Vec<String>,
-    /// Why the worker cannot use the roster of the network lease, as a sentence with the remedy.
+    pub lease_problems: Vec<LockspaceProblem>,
+    /// Why the worker cannot use the roster of the network lease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roster_problem: Option<String>,
     /// The latest reading of what the members can take; `None` before the first.
@@ -109,7 +108,7 @@ pub struct MapStatus {
     pub sha256: Option<String>,
     /// Why the map is invalid, and how to correct it.
     pub problem: Option<String>,
-    /// Warnings about a valid map, such as a member that the cluster does not list.
+    /// The parser's warnings about a valid map.
     pub warnings: Vec<String>,
     /// The map's entries.
     pub members: Vec<MappedStatus>,
@@ -135,14 +134,14 @@ pub struct MappedStatus {
 pub struct MemberStatus {
     /// The member.
     pub member: MemberName,
-    /// A human-readable summary of the member's state.
+    /// Its state, with the cause.
     pub condition: Condition,
     /// What the leader decided to do about the member: `intent`, `bar`, `watch` or `refuse`.
     pub action: Action,
-    /// The leader's decision about the member, as one sentence.
-    pub sentence: String,
+    /// Why it is not powered off although the guards allow that.
+    pub failure: Option<ReasonCode>,
     /// The results of all guards, in order.
-    pub guards: Vec<GuardStatus>,
+    pub guards: Vec<Finding>,
     /// The latest reading of the member's BMC.
     pub check: Option<CheckStatus>,
     /// The member's power state, if the latest reading returned one.
@@ -161,9 +160,6 @@ pub struct MemberStatus {
     /// Whether the member is back so recently that its worker and its database server may still be starting.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_just_returned: bool,
-    /// Whether the member keeps failing and coming back.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_flapping: bool,
     /// Whether it may have been sent a power-off since it was last alive; `None` if this leader cannot know.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub was_sent_power_off: Option<bool>,
@@ -178,9 +174,6 @@ pub struct MemberStatus {
     /// The instances that have not returned to it after a recovery; `None` unless it runs, and there are some.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub away: Option<AwayInstances>,
-    /// Whether it runs, and its evacuation was forgotten or interrupted.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub needs_restore: bool,
     /// The names of the instances that its evacuation has stopped and left on it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stopped_by_evacuation: Vec<String>,
@@ -196,22 +189,6 @@ pub struct AwayInstances {
     pub staying: Vec<String>,
     /// Whether the member has returned within the last week.
     pub is_recent: bool,
-}
-
-/// The result of one guard.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GuardStatus {
-    /// The name of the guard.
-    pub guard: Guard,
-    /// The reason code if the guard refuses.
-    pub reason: Option<ReasonCode>,
-    /// The guard's result as one sentence that includes the measured values.
-    pub sentence: String,
-    /// The measured values alone; `None` if the guard has none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub values: Option<String>,
-    /// What to do if the guard refuses.
-    pub remedy: Option<String>,
 }
 
 /// A reading of a BMC.
@@ -232,83 +209,6 @@ pub struct PowerStatus {
     pub age_ms: u64,
     /// `On`, `Off`, `PoweringOn`, `PoweringOff`, `Paused` or `Unknown`.
     pub state: PowerState,
-}
-
-/// The restart plan for one instance, or the progress of its restart.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct InstanceStatus {
-    /// Its project.
-    pub project: String,
-    /// The instance's name.
-    pub name: String,
-    /// `restart`, `move` or `stay`.
-    pub plan: PlanKind,
-    /// The member that the instance moves to; `None` if it is not moved.
-    pub target: Option<MemberName>,
-    /// The progress of the instance's restart; `None` before the restart begins.
-    pub step: Option<RestartStep>,
-    /// A sentence that describes the restart's progress, or explains why the instance stays on its member.
-    pub sentence: String,
-    /// Whether the instance is down, or would stay down after a failure, until a person acts.
-    pub needs_person: bool,
-    /// The member that the instance is on now; `None` if it was deleted.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub location: Option<MemberName>,
-    /// What the instance is doing, if that is known.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub activity: Option<Activity>,
-    /// Why the plan leaves the instance on its member. Once the restart has begun, only `sentence` says that.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stays_because: Option<StayReason>,
-    /// Why the proof `cut-off` would not restart the instance; `None` also while the network lease is off.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub valve_gap: Option<ValveGap>,
-    /// Whether the instance runs or ran, and its settings leave it stopped after a failure or a reboot.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_left_stopped: bool,
-    /// Whether its owner has said that it need not restart, by `cluster.evacuate` or `boot.autostart`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_exempt: bool,
-    /// Why its restart waits, as a sentence, if `sentence` says so. Only the leader has it, for the member's condition.
-    #[serde(skip)]
-    pub waits_because: Option<String>,
-}
-
-/// A [`RestartPlan`](apelora_fencing::restart_plan::RestartPlan) without its target or reason.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::Display)]
-#[serde(rename_all = "snake_case")]
-#[strum(serialize_all = "snake_case")]
-pub enum PlanKind {
-    /// The instance is moved and started.
-    Restart,
-    /// The instance is moved and left stopped.
-    Move,
-    /// The instance is not moved.
-    Stay,
-}
-
-/// What an instance is doing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::Display)]
-#[serde(rename_all = "snake_case")]
-#[strum(serialize_all = "snake_case")]
-pub enum Activity {
-    /// It runs.
-    Running,
-    /// It is stopped on purpose.
-    Stopped,
-    /// It should run and does not, or its member is silent.
-    Down,
-    /// Incus lists it as `Error`, so it is down although its member answers.
-    Error,
-    /// The cluster does not show it.
-    Unknown,
-}
-
-impl Activity {
-    /// Whether the instance should run and does not.
-    pub const fn is_down(self) -> bool {
-        matches!(self, Self::Down | Self::Error)
-    }
 }
 
 /// A setting and its effective value.
@@ -337,14 +237,22 @@ pub enum ValueSource {
     Flag,
 }
 
-impl From<&Finding> for GuardStatus {
-    fn from(finding: &Finding) -> Self {
-        Self {
-            guard: finding.guard,
-            reason: finding.refusal,
-            sentence: finding.describe(),
-            values: Some(finding.measured.describe()).filter(|values| !values.is_empty()),
-            remedy: finding.refusal.map(|reason| reason.remedy().to_owned()),
+impl MemberStatus {
+    /// Its condition as the leader saw it, with the advice.
+    pub fn sentence(&self) -> String {
+        self.condition.sentence(&self.member, &self.instances)
+    }
+
+    /// Why it is, or is not, being fenced, as one sentence.
+    pub fn decision(&self) -> String {
+        match self.failure {
+            Some(reason) => reason.sentence().to_owned(),
+            None => describe_decision(&self.member, self.action, &self.guards),
         }
+    }
+
+    /// Whether a guard refuses for `reason`.
+    pub fn is_refused(&self, reason: ReasonCode) -> bool {
+        self.guards.iter().any(|guard| guard.refusal == Some(reason))
     }
 }

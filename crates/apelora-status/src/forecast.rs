@@ -1,7 +1,7 @@
 //! Predicts whether a running member would be switched off and recovered if it alone failed now.
 //!
 //! The forecast has no rules of its own: it shows the real guards a world in which the member has failed. The
-//! restart plan of the member's instances is in their [`InstanceStatus`](crate::document::InstanceStatus).
+//! restart plan of the member's instances is in their [`InstanceStatus`](crate::instance::InstanceStatus).
 
 use apelora_fencing::{ProofKind, ReasonCode};
 use serde::{Deserialize, Serialize};

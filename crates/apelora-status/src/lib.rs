@@ -7,6 +7,7 @@ pub mod condition;
 pub mod document;
 pub mod forecast;
 pub mod foreign_text;
+pub mod instance;
 pub mod layout;
 pub mod leader_rows;
 pub mod network_lease;

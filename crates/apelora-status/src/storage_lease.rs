@@ -10,6 +10,6 @@ mod report;
 // For `fixtures`, which imports these from its parent.
 #[cfg(test)]
 use apelora_fencing::{BootTime, storage_lease::*};
-pub use problems::problems;
+pub use problems::{LockspaceProblem, problems};
 pub use proposal::HostsProposal;
 pub use report::{LeaseCode, LeaseReason, LeaseReportRow, ProofProgress, report_rows};

@@ -10,7 +10,8 @@ mod restart_plan;
 mod roster;
 
 pub use audit::{ProofText, with_bar_refusal};
-pub use network_lease::{UnarmedText, ValveGapText};
+pub use decision::describe_decision;
+pub use network_lease::{UnarmedText, ValveGapText, unusable_roster_text};
 pub use obstacle::ObstacleText;
 pub use reason::{ReasonText, fill_in_member};
 pub use restart_plan::{StayText, instance_label};

@@ -4,10 +4,10 @@ use apelora_api::{Brief, FindingCode as Code, Level, Status};
 
 use crate::facts::{Facts, Server};
 use crate::headline::{
-    CANNOT_TELL, Outcome, call_to_action, count_protected, describe_servers, failed_servers, is_planned,
+    CANNOT_TELL, Outcome, call_to_action, count_protected, describe_isolated, describe_servers,
+    failed_servers, is_planned,
 };
 use crate::instances::Placed;
-use crate::server_state::describe_isolated;
 use crate::text::Names;
 
 /// More servers than this are counted, and not named.
@@ -15,11 +15,12 @@ const NAMED_MAX: usize = 2;
 /// A headline with more sentences than this is too long for the first line of a text.
 const OPENING_MAX: usize = 3;
 
-/// Composes the brief form of `status`, whose findings and servers are complete.
+/// Composes the brief form of `status`, whose findings and servers are complete. `headline` has its long form.
 pub(crate) fn compose(
     facts: &Facts<'_>,
     placed: &[Placed<'_>],
     status: &Status,
+    headline: &[String],
     outlook: Option<String>,
 ) -> Brief {
     let failed = failed_servers(facts, status);
@@ -37,43 +38,38 @@ pub(crate) fn compose(
     let isolated = isolated.map(|finding| describe_isolated(&Names::from_iter(&finding.members)));
     let protection =
         if status.level == Level::Unknown { CANNOT_TELL.to_owned() } else { count_protected(status) };
-    let sentences = match down {
-        _ if !failed.is_empty() => {
+    let (mut title, second) = match (isolated, down) {
+        (_, down) if !failed.is_empty() => {
             let has_restarted = !outcome.restarted.is_empty();
-            [
-                Some(describe_failed(facts, &failed)),
+            (
+                describe_failed(&failed),
                 down.or_else(|| has_restarted.then(|| "No instance is down.".to_owned())),
-            ]
+            )
         }
-        _ if isolated.is_some() => [isolated, down],
-        Some(down) => [Some(down), work],
-        None => [Some(protection), work],
+        (Some(isolated), down) => (vec![isolated], down),
+        (None, down) => (vec![down.unwrap_or(protection)], work),
     };
-    let call = call_to_action(status).to_owned();
+    title.extend(second.into_iter().chain([call_to_action(status).to_owned()]));
+    let rest: Vec<_> = headline.iter().filter(|it| !title.contains(it)).map(String::as_str).collect();
     Brief {
-        title: sentences.into_iter().flatten().chain([call]).collect::<Vec<_>>().join(" "),
-        details: None,
+        title: title.join(" "),
+        details: (headline.len() > OPENING_MAX).then(|| rest.join(" ")),
         outlook: outlook.filter(|_| failed.is_empty() && status.level != Level::Unknown),
         restarting: outcome.restarting.0,
         restarted: outcome.restarted.0,
+        restarted_on: outcome.restarted_on.into_iter().collect(),
         left_stopped: outcome.left_stopped.0,
     }
 }
 
-/// Returns the sentences of a long `headline` that `title` lacks.
-pub(crate) fn details(title: &str, headline: &[String]) -> Option<String> {
-    let rest: Vec<_> = headline.iter().map(String::as_str).filter(|it| !title.contains(it)).collect();
-    (headline.len() > OPENING_MAX).then(|| rest.join(" "))
-}
-
-fn describe_failed(facts: &Facts<'_>, failed: &[&Server<'_>]) -> String {
-    let (count, state) = (failed.len(), failed[0].shown_state());
+fn describe_failed(failed: &[&Server<'_>]) -> Vec<String> {
+    let (count, state) = (failed.len(), failed[0].state());
     if count <= NAMED_MAX {
-        describe_servers(facts, failed).join(" ")
-    } else if failed.iter().all(|server| server.shown_state() == state) {
-        format!("{count} servers are {}.", state.label())
+        describe_servers(failed)
+    } else if failed.iter().all(|server| server.state() == state) {
+        vec![format!("{count} servers are {}.", state.label())]
     } else {
-        format!("{count} servers have failed.")
+        vec![format!("{count} servers have failed.")]
     }
 }
 

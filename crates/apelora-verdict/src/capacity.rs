@@ -6,7 +6,7 @@ use apelora_api as api;
 use apelora_api::{Level, PlannedRestart, ServerMemory, Status, format_memory};
 use apelora_fencing::MemberName;
 use apelora_fencing::restart_plan::{Capacity, Instance, Request, StayReason, Targets};
-use apelora_status::document::PlanKind;
+use apelora_status::instance::PlanKind;
 
 use crate::facts::{Facts, Server};
 use crate::instances::{Placed, place};
@@ -160,7 +160,7 @@ fn memory(server: &Server<'_>, reading: Option<&Capacity>) -> ServerMemory {
         Some(_) => None,
         None if reading.is_none() => Some("not read"),
         None if server.is_evacuated() => Some("evacuated"),
-        None if !server.runs() => Some(server.shown_state().label()),
+        None if !server.runs() => Some(server.state().label()),
         None if own.is_some_and(|own| own.in_maintenance) => Some("in maintenance"),
         None => Some("not read"),
     };
@@ -182,7 +182,7 @@ fn planned_restart(instance: &Placed<'_>, settings: &Inventory<'_>) -> Option<Pl
         instance: instance.label(),
         target: status.target.as_ref().map(ToString::to_string),
         bytes,
-        sentence: status.sentence.clone(),
+        sentence: status.sentence(),
     })
 }
 

@@ -1,54 +1,68 @@
-//! Determines a member's condition from the status document and any later database changes.
+//! Determines a member's one condition from the status document and the rows that were stored after it.
 
 use apelora_fencing::ids::MemberName;
 use apelora_fencing::stored_rows::MemberRow;
-use apelora_status::condition::{Condition, MemberState};
+use apelora_status::condition::{Amendment, Cause, Condition, Failover, Fenced, Lock, ServerState};
+use apelora_status::network_lease::NetworkLeaseStatus;
 use apelora_status::time::format_duration;
 
 use crate::Snapshot;
 
-/// Returns the member's condition.
-pub fn for_member(snapshot: &Snapshot, name: &MemberName) -> Condition {
-    let verdict = snapshot.verdict(name);
-    let last = verdict.map(|verdict| &verdict.condition);
-    let proof = snapshot.member_row(name).and_then(MemberRow::valid_proof);
-    if let Some(proof) = proof.filter(|proof| proof.kind.rules().is_persons_word)
-        && !last.is_some_and(|last| is_off(last.state) || last.state == MemberState::NotAMember)
-        // A pass after the confirmation has judged the member, unless that has left the cluster.
-        && (verdict.is_some() || snapshot.pass_age().is_none_or(|age| proof.age <= age))
-    {
-        return Condition::just_confirmed(proof.age);
+impl Snapshot {
+    /// Returns the member's condition, which every page, command and notification shows.
+    pub fn condition(&self, name: &MemberName) -> Condition {
+        let row = self.member_row(name).filter(|row| row.is_locked());
+        let lease = self.verdict(name).and_then(|status| status.network_lease.as_ref());
+        self.reported_condition(name).amend(&Amendment {
+            lock: row.map(|row| row.sole_shutdown_lock().map_or(Lock::Work, Lock::Shutdown)),
+            is_isolated: lease.is_some_and(NetworkLeaseStatus::is_closed) && self.is_current(),
+            is_after_gap: self.is_after_gap(),
+            confirmed_by: self.confirmed_by(name),
+        })
     }
-    if !snapshot.is_current() {
-        return Condition::outdated(last, snapshot.pass_age());
-    }
-    let last = last.cloned().unwrap_or_else(Condition::removed);
-    // The permit's transaction checks the lock, so the countdown has ended although the leader still reports it.
-    let is_locked = snapshot.member_row(name).is_some_and(MemberRow::is_locked);
-    if is_locked && last.state == MemberState::Silent && last.will_be_switched_off {
-        return Condition::just_locked(last.needs_person);
-    }
-    last
-}
 
-/// Whether the member is proven off.
-const fn is_off(state: MemberState) -> bool {
-    matches!(state, MemberState::ProvenOff | MemberState::RestartingElsewhere)
-}
-
-/// Whether a member is proven off, but its instances cannot restart until an operator acts.
-pub fn restarts_need_operator(condition: &Condition) -> bool {
-    is_off(condition.state) && condition.needs_person
-}
-
-/// Describes any evidence that the member is running: a response from the member, or a BMC reading.
-pub fn evidence_of_running(snapshot: &Snapshot, name: &MemberName) -> Option<String> {
-    let verdict = snapshot.verdict(name)?;
-    if verdict.answers && snapshot.is_current() {
-        return Some("it answers at its own address".to_owned());
+    /// Words the member's condition for the API.
+    pub fn describe(&self, name: &MemberName) -> apelora_api::Condition {
+        let instances = self.verdict(name).map_or(&[][..], |status| &status.instances);
+        apelora_api::Condition::new(name, &self.condition(name), instances)
     }
-    let reading = verdict.power.as_ref()?;
-    let power = reading.state;
-    let age = snapshot.current_age(reading.age_ms)?;
-    power.is_running().then(|| format!("its BMC read {} {} ago", power.as_str(), format_duration(age)))
+
+    /// The leader's condition of the member, unless that is outdated or a confirmation has come after it.
+    fn reported_condition(&self, name: &MemberName) -> Condition {
+        let last = self.verdict(name).map(|status| &status.condition);
+        let proof = self.member_row(name).and_then(MemberRow::valid_proof);
+        if let Some(proof) = proof.filter(|proof| proof.kind.rules().is_persons_word)
+            && match last {
+                Some(last) => !matches!(last.state(), ServerState::Fenced | ServerState::NotAMember),
+                // A pass after the confirmation lacks only a member that has left the cluster.
+                None => self.pass_age().is_none_or(|age| proof.age <= age),
+            }
+        {
+            let fenced = Fenced {
+                proof: proof.kind,
+                was_sent: false,
+                confirmed_by: None,
+                reboot: None,
+                failover: Failover::Unseen,
+            };
+            return Condition { since: Some(proof.age), ..Cause::Fenced(fenced).into() };
+        }
+        if !self.is_current() {
+            let outdated = Condition::from(Cause::Outdated(self.pass_age(), last.cloned().map(Box::new)));
+            return outdated.with_needs_person(last.is_some_and(|last| last.needs_person));
+        }
+        last.cloned().unwrap_or_else(|| Cause::Removed.into())
+    }
+
+    /// Describes any evidence that the member is running: a response from the member, or a BMC reading.
+    pub fn evidence_of_running(&self, name: &MemberName) -> Option<String> {
+        let verdict = self.verdict(name)?;
+        if verdict.answers && self.is_current() {
+            return Some("it answers at its own address".to_owned());
+        }
+        let reading = verdict.power.as_ref()?;
+        let power = reading.state;
+        let age = self.current_age(reading.age_ms)?;
+        power.is_running().then(|| format!("its BMC read {} {} ago", power.as_str(), format_duration(age)))
+    }
 }

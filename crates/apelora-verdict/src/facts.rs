@@ -7,14 +7,14 @@ use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::stored_rows::DoubleRun;
 use apelora_fencing::{MemberName, ProofKind, ReasonCode};
 use apelora_status::Product;
-use apelora_status::condition::{Condition, MemberState};
-use apelora_status::document::{AwayInstances, InstanceStatus, MapStatus, MemberStatus, PlanKind};
+use apelora_status::condition::{Cause, Condition, ServerState};
+use apelora_status::document::{AwayInstances, MapStatus, MemberStatus};
+use apelora_status::instance::{InstanceStatus, PlanKind};
 use apelora_status::layout::Layout;
 use apelora_status::outage::ClusterOutage;
+use apelora_status::storage_lease::LockspaceProblem;
 use apelora_status::upkeep::Upkeep;
 use apelora_status::worker_report::WorkerReport;
-
-use crate::instances::is_restarting;
 
 /// Everything that the verdict depends on.
 #[derive(Clone, Debug)]
@@ -70,8 +70,8 @@ pub struct CurrentPass<'a> {
     /// The leader's BMC map.
     pub map: &'a MapStatus,
     /// Where storage leases would not do what they are configured for.
-    pub lease_problems: &'a [String],
-    /// Why the leader cannot use the roster of the network lease, with the remedy.
+    pub lease_problems: &'a [LockspaceProblem],
+    /// Why the leader cannot use the roster of the network lease.
     pub roster_problem: Option<&'a str>,
     /// What the cluster's own settings put in the way of a restart.
     pub layout: &'a Layout,
@@ -92,10 +92,10 @@ pub struct Server<'a> {
     pub status: Option<&'a MemberStatus>,
     /// Its network lease; `None` while that is off.
     pub network_lease: Option<NetworkLease>,
+    /// Whether its valve is closed, and the leader has heard that so recently that the network may be repaired already.
+    pub may_open_soon: bool,
     /// The kind of the proof that stands for it.
     pub proof: Option<ProofKind>,
-    /// The user who has confirmed that it is powered off, if that is its proof.
-    pub confirmed_by: Option<String>,
     /// Whether it has a power lock, be it a person's or that of a clean shutdown.
     pub is_locked: bool,
     /// Whether it is away, and its incident counts that as unplanned. A later lock does not change this.
@@ -121,22 +121,15 @@ impl<'a> LeaderView<'a> {
 }
 
 impl<'a> Facts<'a> {
-    /// Returns the servers that belong to the cluster.
-    pub(crate) fn members(&self) -> impl Iterator<Item = &Server<'a>> + Clone {
-        self.servers.iter().filter(|server| server.condition.state != MemberState::NotAMember)
+    /// Returns a text that changes with every fact outside the leader's status document, and every ten seconds.
+    pub fn fingerprint(&self) -> String {
+        let servers = self.servers.iter().map(|server| Server { status: None, ..server.clone() }).collect();
+        format!("{:?}", Self { servers, now: self.now / 10, ..self.clone() })
     }
 
-    /// Whether `server` is not back from an outage, and only readings that may date from it speak against a power-off.
-    pub(crate) fn is_late(&self, server: &Server<'_>) -> bool {
-        let Condition { state, needs_person, reason, .. } = &server.condition;
-        let reason = reason.as_deref().and_then(|code| code.parse().ok());
-        self.is_after_gap
-            && *state == MemberState::Silent
-            && !needs_person
-            && matches!(
-                reason,
-                Some(ReasonCode::ViewDisagrees | ReasonCode::BmcUnreachable | ReasonCode::Tls)
-            )
+    /// Returns the servers that belong to the cluster.
+    pub(crate) fn members(&self) -> impl Iterator<Item = &Server<'a>> + Clone {
+        self.servers.iter().filter(|server| server.state() != ServerState::NotAMember)
     }
 
     /// The program that runs the cluster. Without a leader, Incus is assumed.
@@ -146,50 +139,53 @@ impl<'a> Facts<'a> {
 }
 
 impl<'a> Server<'a> {
+    pub(crate) const fn state(&self) -> ServerState {
+        self.condition.state()
+    }
+
+    /// Whether it is not powered off, because no instance would restart.
+    pub(crate) fn is_left_on(&self) -> bool {
+        matches!(self.condition.cause, Cause::Blocked(blocker) if blocker.reason == ReasonCode::NothingToRestart)
+    }
+
     /// Whether the cluster lists the member as alive, and no power-off of it is under way.
     pub(crate) fn runs(&self) -> bool {
         self.listed.as_ref().is_some_and(ListedStatus::is_alive)
-            && self.condition.state != MemberState::BeingSwitchedOff
+            && self.state() != ServerState::BeingFenced
             && !self.is_off()
     }
 
     /// Whether the member's services are up. An evacuated member counts while it answers.
     pub(crate) fn is_up(&self) -> bool {
-        self.runs() || self.condition.state == MemberState::Evacuated
+        self.runs() || self.condition.is_drained()
     }
 
     /// Whether the member is proven off.
-    pub(crate) fn is_off(&self) -> bool {
-        matches!(self.condition.state, MemberState::ProvenOff | MemberState::RestartingElsewhere)
+    pub(crate) const fn is_off(&self) -> bool {
+        self.condition.fenced().is_some()
     }
 
     /// Whether it counts as off only because it sends nothing.
     pub(crate) fn is_cut_off(&self) -> bool {
-        self.is_off() && self.proof.is_some_and(ProofKind::is_cut_off)
+        self.condition.fenced().is_some_and(|fenced| fenced.proof.is_cut_off())
     }
 
     /// Whether the leader's BMC map lacks it.
     pub(crate) fn lacks_bmc(&self) -> bool {
-        let mut guards = self.status.into_iter().flat_map(|status| &status.guards);
-        guards.any(|guard| guard.reason.as_ref().is_some_and(|reason| *reason == ReasonCode::NotMapped))
-    }
-
-    /// Whether the latest reading of its BMC has failed.
-    pub(crate) fn has_failed_check(&self) -> bool {
-        self.status.and_then(|status| status.check.as_ref()).is_some_and(|check| check.reason.is_some())
+        self.status.is_some_and(|status| status.is_refused(ReasonCode::NotMapped))
     }
 
     /// Whether the member is off, and a restart cannot go on without a person.
     pub(crate) fn is_stalled(&self) -> bool {
         let movable = || self.instances().iter().filter(|instance| instance.plan != PlanKind::Stay);
-        let is_blocked = self.condition.state == MemberState::ProvenOff && self.condition.needs_person;
+        let is_blocked = !self.condition.is_failing_over() && self.condition.needs_person;
         self.is_off()
-            && movable().any(|instance| instance.step.is_none() || is_restarting(instance))
+            && movable().any(|instance| instance.step.is_none() || instance.is_restarting())
             && (is_blocked || movable().any(|instance| instance.needs_person))
     }
 
     pub(crate) fn is_flapping(&self) -> bool {
-        self.status.is_some_and(|status| status.is_flapping) && !self.is_off() && !self.is_locked
+        self.condition.is_flapping() && !self.is_off() && !self.is_locked
     }
 
     pub(crate) fn is_evacuated(&self) -> bool {
@@ -198,12 +194,12 @@ impl<'a> Server<'a> {
 
     /// Whether the member failed first, was locked afterwards, and is not back.
     pub(crate) fn is_locked_after_failure(&self) -> bool {
-        self.is_locked && self.has_failed && !self.runs() && self.condition.state != MemberState::Evacuated
+        self.is_locked && self.has_failed && !self.runs() && !self.condition.is_drained()
     }
 
     /// Whether the member was locked before it went away, if it did, or is evacuated and answers.
     pub(crate) fn is_in_planned_work(&self) -> bool {
-        (self.is_locked && !self.is_locked_after_failure()) || self.condition.state == MemberState::Evacuated
+        (self.is_locked && !self.is_locked_after_failure()) || self.condition.is_drained()
     }
 
     /// The instances that its evacuation has stopped.

@@ -3,17 +3,17 @@
 use apelora_api::{
     Activity, Advice, Finding, FindingCode as Code, FindingKind, Level, NetworkLease, ServerState,
 };
-use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
 use apelora_fencing::decide::Action;
 use apelora_fencing::{MemberName, ReasonCode};
 use apelora_status::Product;
-use apelora_status::condition::{CHECK_SERVER, MemberState, inspection_hint, persistent_reason_text};
-use apelora_status::document::{InstanceStatus, PlanKind};
+use apelora_status::condition::{Cause, Condition, inspection_hint, persistent_reason_text};
 use apelora_status::foreign_text::{quotable, shell_quote};
+use apelora_status::instance::{InstanceStatus, PlanKind};
 
 use crate::facts::{CurrentPass, Facts, Server};
 use crate::findings::{Draft, call, finding};
-use crate::instances::{Placed, Placements, has_activity, is_restarting, label};
+use crate::hosts::should_have_joined;
+use crate::instances::{Placed, Placements};
 use crate::missing_view::may_have_valve;
 use crate::text::Names;
 
@@ -27,7 +27,7 @@ pub(crate) fn findings(
     let mut findings = Vec::new();
     for server in &facts.servers {
         let name = Names::from_iter([server.name]);
-        let is_down = |own: &&Placed<'_>| own.is_down() && !is_restarting(own.status);
+        let is_down = |own: &&Placed<'_>| own.is_down() && !own.status.is_restarting();
         let down: Names = placed.on(server.name).filter(is_down).map(Placed::label).collect();
         let drafts = [
             about_server(facts, server, leading, &down),
@@ -50,107 +50,91 @@ fn about_server(
     down: &Names,
 ) -> Option<Draft> {
     let (name, condition) = (server.name, &server.condition);
-    let explanation = format!("{name}: {}.", condition.unlabelled.as_ref().unwrap_or(&condition.sentence));
+    let explanation = format!("{name}: {}", condition.sentence(name, server.instances()));
     let is_recovering = is_recovering(server);
     let may_be_down = |own: &InstanceStatus| {
-        has_activity(own, Activity::Down)
-            || (own.location.as_ref() == Some(name) && has_activity(own, Activity::Unknown))
+        own.is(Activity::Down) || (own.location.as_ref() == Some(name) && own.is(Activity::Unknown))
     };
-    let (level, sentence) = match condition.state {
-        MemberState::NotAMember => return None,
-        _ if server.is_off() => return Some(about_proven_off(server, leading, down, &explanation)),
+    let (level, sentence) = match server.state() {
+        ServerState::NotAMember => return None,
+        _ if server.is_off() => return Some(about_proven_off(facts, server, leading, down, &explanation)),
         _ if server.is_flapping() => {
             let level = if server.runs() { Level::AtRisk } else { Level::Down };
             return Some(finding(Code::Flapping, explanation).at(level).needing_person());
         }
-        MemberState::BeingSwitchedOff => (Level::Down, explanation),
-        // Its brief form lacks the reason of the lock, which is not Apelora's text.
-        MemberState::Silent
-            if server.is_evacuated() && server.is_locked && condition.needs_person && !down.is_empty() =>
-        {
-            (Level::Down, format!("{name}: {}.", condition.brief))
+        ServerState::BeingFenced => (Level::Down, explanation),
+        ServerState::Unreachable if server.is_locked && condition.needs_person && !down.is_empty() => {
+            (Level::Down, explanation)
         }
         _ if server.is_locked_after_failure()
             && (!down.is_empty() || server.instances().iter().any(may_be_down)) =>
         {
             return Some(locked_and_silent(server, down, "has failed, and was locked afterwards"));
         }
-        MemberState::Locked if !server.runs() && server.is_locked && condition.needs_person => {
+        ServerState::OfflineLocked if condition.needs_person => {
             return Some(locked_and_silent(
                 server,
                 down,
                 "is locked, and has been offline for longer than a reboot takes",
             ));
         }
-        MemberState::Evacuated if server.status.is_some_and(|status| status.needs_restore) => {
+        _ if matches!(condition.cause, Cause::NotRestored(_)) => {
             return Some(not_restored(server, down));
         }
         _ if server.is_locked || server.is_in_planned_work() => return Some(planned_work(server, down)),
         _ if server.runs() => return None,
-        MemberState::Booting
+        ServerState::Booting
             if down.is_empty() && !is_recovering && !server.instances().iter().any(may_be_down) =>
         {
             (Level::AtRisk, explanation)
         }
-        MemberState::Silent
-            if server.status.is_some_and(|status| status.may_be_returning) && !server.is_evacuated() =>
-        {
+        ServerState::Offline if server.status.is_some_and(|status| status.may_be_returning) => {
             let sentence =
                 format!("{name} is Offline, but reaches the cluster's database. It may be coming back.");
             return Some(finding(Code::Silent, sentence));
         }
         // The cluster never lists an evacuated server as Offline, and such servers are often switched off.
-        MemberState::Silent
-            if server.is_evacuated() && down.is_empty() && !is_recovering && !condition.needs_person =>
-        {
+        ServerState::Unreachable if down.is_empty() && !is_recovering && !condition.needs_person => {
             return Some(call(Code::EvacuatedAndSilent, &explanation));
         }
-        // The leader has not seen the end of the lock yet.
-        MemberState::Locked => {
-            let draft = finding(Code::Silent, format!("{name} is offline, and its lock has just ended."));
-            return Some(draft.needing_person_if(condition.needs_person));
-        }
-        _ if facts.is_late(server) => {
-            (Level::Down, format!("Apelora can read the cluster again, and {name} is not back yet."))
-        }
-        MemberState::NotProvenOff => {
+        ServerState::NotFenced => {
             let sentence = format!("{explanation} {}", Code::NotProvenOff.kind().remedy_for(name.as_str()));
-            let draft = in_state(condition.state, sentence).with_advice(advise_confirmation(server));
+            let draft = in_state(condition, sentence).with_advice(advise_confirmation(server));
             return Some(draft.needing_person_if(condition.needs_person));
         }
         _ => (Level::Down, explanation),
     };
-    Some(in_state(condition.state, sentence).at(level).needing_person_if(condition.needs_person))
+    Some(in_state(condition, sentence).at(level).needing_person_if(condition.needs_person))
 }
 
 /// Advises a manual confirmation, unless the condition has more to say than why the server is not fenced.
 fn advise_confirmation(server: &Server<'_>) -> Option<Advice> {
-    let (name, condition) = (server.name, &server.condition);
-    let reason: ReasonCode = condition.reason.as_deref()?.parse().ok()?;
-    let cause = condition.cause.as_deref()?;
-    if server.double_run.is_some() || server.instances().iter().any(|instance| instance.needs_person) {
+    let (name, Cause::Blocked(blocker)) = (server.name, &server.condition.cause) else { return None };
+    let has_more =
+        server.double_run.is_some() || server.instances().iter().any(|instance| instance.needs_person);
+    if has_more || server.is_left_on() {
         return None;
     }
     // The headline names the power-off in place of the cause.
-    let cause = server.was_sent_power_off().then(|| format!("{name}: {cause}."));
-    let hint = inspection_hint(reason);
-    let hint = (hint != CHECK_SERVER).then(|| format!("{hint}."));
+    let cause = blocker.was_sent.then(|| format!("{name}: {}.", blocker.reason_text()));
+    let hint = inspection_hint(blocker.reason).map(str::to_owned);
     let check = format!(
         "Confirming a running server can corrupt data. Power off {name} manually, or check on the server that it is off, then run:"
     );
     Some(Advice {
         text: cause.into_iter().chain(hint).chain([check]).collect::<Vec<_>>().join(" "),
         command: Some(format!("apelora member confirm-off {}", shell_quote(name))),
-        runbook: (reason == ReasonCode::NotMinority).then(|| HALF_OFFLINE_RUNBOOK.to_owned()),
+        runbook: (blocker.reason == ReasonCode::NotMinority).then(|| HALF_OFFLINE_RUNBOOK.to_owned()),
     })
 }
 
 fn is_recovering(server: &Server<'_>) -> bool {
-    server.condition.state == MemberState::RestartingElsewhere || server.instances().iter().any(is_restarting)
+    server.condition.is_failing_over() || server.instances().iter().any(InstanceStatus::is_restarting)
 }
 
 /// Describes a server that is off or cut off.
 fn about_proven_off(
+    facts: &Facts<'_>,
     server: &Server<'_>,
     leading: &CurrentPass<'_>,
     down: &Names,
@@ -166,9 +150,9 @@ fn about_proven_off(
     // The finding `barred` says when it reboots.
     let is_back = server.network_lease.as_ref().is_some_and(NetworkLease::tells_reboot);
     // Under any lock, the leader gives instances that cannot move the time of a reboot.
-    let awaits_repair = server.is_locked_after_failure() && !is_recovering && condition.reason.is_none();
+    let awaits_repair = server.is_locked_after_failure() && !is_recovering && condition.reason().is_none();
     let needs_person = condition.needs_person || awaits_repair || !(has_down || is_back);
-    let is_dry_run = condition.reason.as_deref() == Some(ReasonCode::DryRun.as_str());
+    let is_dry_run = condition.reason_code() == Some(ReasonCode::DryRun);
     let advice = if is_dry_run {
         Some(match leading.worker.is_some_and(|worker| worker.never_acts) {
             true => "To restart them, end the dry run: start every worker without --dry-run.",
@@ -181,20 +165,24 @@ fn about_proven_off(
             "It was not powered off. If it has power, repair its network. It then reboots itself within three minutes, \
              unless a lock or a dry run postpones that. If it has no power, repair it and power it on.",
         )
+    } else if needs_person && !is_recovering && should_have_joined(facts, server) {
+        Some(
+            "It had not joined Apelora, so a clean reboot looks like a failure. If it has failed, repair it and power it \
+             on. Then let it join with `apelora host add`.",
+        )
     } else {
         (needs_person && !is_recovering).then_some(Code::ProvenOff.kind().remedy)
     };
     // The headline says what has become of the instances, unless a restart has a problem.
     let is_settled = !is_recovering
-        && condition.reason.is_none()
+        && condition.reason().is_none()
         && server.double_run.is_none()
         && server.instances().iter().all(|own| !own.needs_person || own.plan == PlanKind::Stay);
     // Without a lock, a server that is slow to come online after its repair is powered off again.
     let needs_lock = !(is_dry_run || is_back || server.is_locked) && server.node.is_some();
     let short = advice.filter(|_| is_settled).map(|advice| fenced_advice(server.name, advice, needs_lock));
-    let draft = in_state(condition.state, explanation.to_owned())
-        .followed_by(advice.map(str::to_owned))
-        .with_advice(short);
+    let draft =
+        in_state(condition, explanation.to_owned()).followed_by(advice.map(str::to_owned)).with_advice(short);
     draft.at(level).needing_person_if(needs_person)
 }
 
@@ -261,7 +249,7 @@ fn remedy_under_lock(server: &Server<'_>) -> String {
     if server.status.and_then(|status| status.network_lease.as_ref()).is_some_and(may_have_valve) {
         format!("{usual} Only its network lease can then fence it, because {cause}. {confirm}")
     } else {
-        format!("Ending the lock would not power it off, because {cause}. Ask who works there. {confirm}")
+        format!("Ending the lock would not power it off, because {cause}. {confirm}")
     }
 }
 
@@ -270,34 +258,32 @@ fn down_meanwhile(down: &Names) -> String {
 }
 
 /// Begins the finding about a failed server, whose code is the name of its state.
-fn in_state(state: MemberState, sentence: String) -> Draft {
-    let code = state.as_str();
+fn in_state(condition: &Condition, sentence: String) -> Draft {
+    let code = condition.code();
     Draft::new(FindingKind { code, ..code.parse().unwrap_or(Code::Unknown).kind() }, sentence)
 }
 
 /// Describes a running server whose evacuation was forgotten or interrupted.
 fn not_restored(server: &Server<'_>, down: &Names) -> Draft {
-    let state = match server.listed {
-        Some(ListedStatus::Moved(EvacuationStatus::Evacuating)) => "is left from an interrupted evacuation",
-        Some(ListedStatus::Moved(EvacuationStatus::Restoring)) => "is left from an interrupted restore",
-        _ => "is still evacuated, although it has neither a lock nor a hold",
-    };
     let level = if down.is_empty() { Level::AtRisk } else { Level::Down };
     let remedy = Code::NotRestored.kind().remedy_for(server.name.as_str());
-    let sentence = format!("{} {state}.{} {remedy}", server.name, down_meanwhile(down));
+    let sentence = format!(
+        "{}{} {remedy}",
+        server.condition.summary().sentence(server.name, false),
+        down_meanwhile(down)
+    );
     finding(Code::NotRestored, sentence).at(level).needing_person()
 }
 
 /// Describes planned work or a repair, without the reason that a person gave, which is not Apelora's text.
 fn planned_work(server: &Server<'_>, down: &Names) -> Draft {
     let name = server.name;
-    let state = match server.condition.state {
+    let state = match server.state() {
         _ if server.is_cut_off() => "is fenced, but may still have power",
-        _ if server.is_off() => "is fenced",
-        MemberState::Evacuated => "is evacuated",
-        _ if server.runs() => "has a power lock, so it would not be powered off",
-        _ if server.shown_state() == ServerState::OfflineLocked => "is offline",
-        _ => "is unreachable",
+        ServerState::Locked => "has a power lock, so it would not be powered off",
+        ServerState::OfflineLocked => "is offline",
+        ServerState::Unreachable => "is unreachable",
+        state => &format!("is {}", state.label()),
     };
     // The instances of an evacuated server are not expected to be on it.
     let level = if server.is_evacuated() && !server.is_off() && !down.is_empty() {
@@ -319,19 +305,19 @@ fn planned_work(server: &Server<'_>, down: &Names) -> Draft {
 
 /// Describes the instances that are down or in trouble although their server's own finding does not say so.
 fn about_instances(server: &Server<'_>, product: Product, down: &Names) -> Option<Draft> {
-    let is_silent = server.condition.state == MemberState::Silent && server.condition.needs_person;
+    let is_silent = server.state() == ServerState::Unreachable && server.condition.needs_person;
     let is_explained = server.is_off()
-        || (is_silent && !down.is_empty() && server.is_evacuated())
+        || (is_silent && !down.is_empty())
         || !(server.runs() || server.is_locked || server.is_in_planned_work());
-    if is_explained && server.condition.state != MemberState::NotAMember {
+    if is_explained && server.state() != ServerState::NotAMember {
         return None;
     }
     let in_need: Vec<_> = server.instances().iter().filter(|instance| instance.needs_person).collect();
     if let Some(first) = in_need.first() {
-        let names: Names = in_need.iter().map(|instance| label(instance)).collect();
+        let names: Names = in_need.iter().copied().map(InstanceStatus::label).collect();
         let (need, example) = (names.pick("needs", "need"), names.pick("", names.first()));
         let colon = names.pick("", ": ");
-        let sentence = format!("{names} {need} action. {example}{colon}{}", first.sentence);
+        let sentence = format!("{names} {need} action. {example}{colon}{}", first.sentence());
         let instance = match first.project.as_str() {
             "default" => shell_quote(&first.name),
             project => format!("{} --project {}", shell_quote(&first.name), shell_quote(project)),
@@ -345,13 +331,14 @@ fn about_instances(server: &Server<'_>, product: Product, down: &Names) -> Optio
         });
         return Some(finding(Code::InstancesDown, sentence).followed_by(remedy).needing_person());
     }
-    let restarting: Names = server.instances().iter().filter(|own| is_restarting(own)).map(label).collect();
+    let restarting: Names =
+        server.instances().iter().filter(|own| own.is_restarting()).map(InstanceStatus::label).collect();
     if !restarting.is_empty() {
         let sentence = format!("{restarting} left {} and {} being restarted.", server.name, restarting.is());
         return Some(finding(Code::InstancesRestarting, sentence));
     }
     (server.runs() && !down.is_empty()).then(|| {
-        let has_error = server.instances().iter().any(|own| has_activity(own, Activity::Error));
+        let has_error = server.instances().iter().any(|own| own.is(Activity::Error));
         let sentence = match has_error {
             true => format!(
                 "{down} {} not run on {}. Action is required if that lasts.",

@@ -66,6 +66,18 @@ impl Draft {
         self.with_any_command(Some(command.into()))
     }
 
+    /// Ends the sentence with `lead_in` and `command`. Where it is shown, the command has a line of its own.
+    pub(crate) fn ending_with(self, lead_in: &str, command: &str) -> Self {
+        let advice = Advice {
+            text: format!("{} {lead_in}:", self.0.sentence),
+            command: Some(command.to_owned()),
+            runbook: None,
+        };
+        self.followed_by(Some(format!("{lead_in} `{command}`.")))
+            .with_command(command)
+            .with_advice(Some(advice))
+    }
+
     /// Sets what is shown below the headline in place of the sentence.
     pub(crate) fn with_advice(self, advice: Option<Advice>) -> Self {
         Self(Finding { advice, ..self.0 }, self.1)

@@ -1,18 +1,18 @@
 //! Sums the verdict up in a few sentences. They contain no running times, so they change only with the facts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use apelora_api::{
     Activity, Finding, FindingCode as Code, Level, NetworkLease, ServerStatus, Status, Unarmed,
 };
 use apelora_fencing::ProofKind;
 use apelora_fencing::recovery::RestartStep;
-use apelora_status::document::PlanKind;
+use apelora_status::condition::{Cause, Condition};
+use apelora_status::instance::{InstanceStatus, PlanKind};
 
 use crate::facts::{Facts, Server};
-use crate::instances::{Placed, has_activity, is_restarting, label, step};
+use crate::instances::Placed;
 use crate::protection::Causes;
-use crate::server_state::{Description, describe_isolated};
 use crate::text::{Names, group};
 
 pub(crate) const CANNOT_TELL: &str = "This host cannot tell whether the servers are protected.";
@@ -29,7 +29,7 @@ pub(crate) fn compose(
     let failed = failed_servers(facts, status);
     let off: Names = failed.iter().filter(|server| server.is_off()).map(|server| server.name).collect();
     let outcome = Outcome::of(facts, &failed, placed);
-    let mut sentences = describe_servers(facts, &failed);
+    let mut sentences = describe_servers(&failed);
     let flapping: Names =
         facts.members().filter(|server| server.is_flapping()).map(|server| server.name).collect();
     sentences.extend(
@@ -67,7 +67,7 @@ pub(crate) fn compose(
         let on_planned =
             placed.iter().filter(|instance| planned.0.iter().any(|name| name == instance.member.as_str()));
         let waits = |instance: &&Placed<'_>| {
-            instance.is_down() && !instance.status.needs_person && !is_restarting(instance.status)
+            instance.is_down() && !instance.status.needs_person && !instance.status.is_restarting()
         };
         let down: Names = on_planned.filter(waits).map(Placed::label).collect();
         sentences.extend((!down.is_empty()).then(|| format!("{down} {} down meanwhile.", down.is())));
@@ -124,11 +124,16 @@ pub(crate) fn call_to_action(status: &Status) -> &'static str {
 }
 
 /// Says what has happened to the failed servers. Those with the same state and cause share a sentence.
-pub(crate) fn describe_servers(facts: &Facts<'_>, failed: &[&Server<'_>]) -> Vec<String> {
+pub(crate) fn describe_servers(failed: &[&Server<'_>]) -> Vec<String> {
     let mut failed = failed.to_vec();
-    failed.sort_by_key(|server| server.condition.state);
-    let groups = group(failed.iter().map(|server| (Description::of(facts, server), server.name)));
-    groups.iter().map(|(description, names)| description.sentence(names)).collect()
+    failed.sort_by_key(|server| server.state());
+    let groups = group(failed.iter().map(|server| (server.condition.summary(), server.name)));
+    groups.iter().map(|(summary, names)| summary.sentence(names, names.0.len() > 1)).collect()
+}
+
+/// Says that the network lease has isolated `names`.
+pub(crate) fn describe_isolated(names: &Names) -> String {
+    Condition { is_isolated: true, ..Cause::Healthy.into() }.summary().sentence(names, names.0.len() > 1)
 }
 
 pub(crate) fn count_protected(status: &Status) -> String {
@@ -141,7 +146,7 @@ pub(crate) fn count_protected(status: &Status) -> String {
 
 /// Counts the running instances that would restart if their server failed, unless all would.
 pub(crate) fn count_restarts(causes: &Causes<'_>, placed: &[Placed<'_>]) -> Option<String> {
-    let running = || placed.iter().filter(|it| has_activity(it.status, Activity::Running));
+    let running = || placed.iter().filter(|it| it.status.is(Activity::Running));
     let restarts = |it: &&Placed<'_>| {
         it.status.plan == PlanKind::Restart && causes.get(it.member).is_some_and(|server| server.covers(it))
     };
@@ -181,6 +186,8 @@ fn comeback(off: &Names, has_cut_off: bool) -> String {
 pub(crate) struct Outcome {
     /// They run on another server.
     pub(crate) restarted: Names,
+    /// The servers of `restarted`.
+    pub(crate) restarted_on: BTreeSet<String>,
     pub(crate) restarting: Names,
     /// They ran, and were moved without a start.
     pub(crate) left_stopped: Names,
@@ -198,11 +205,18 @@ impl Outcome {
     pub(crate) fn of(facts: &Facts<'_>, failed: &[&Server<'_>], placed: &[Placed<'_>]) -> Self {
         let off = facts.members().filter(|server| server.is_off());
         let done =
-            off.flat_map(Server::instances).filter(|instance| step(instance) == Some(RestartStep::Done));
-        let restarted =
-            done.clone().filter(|instance| has_activity(instance, Activity::Running)).map(label).collect();
-        let left_stopped = done.filter(|instance| instance.is_left_stopped).map(label).collect();
-        let mut outcome = Self { restarted, left_stopped, ..Self::default() };
+            off.flat_map(Server::instances).filter(|instance| instance.step == Some(RestartStep::Done));
+        // An instance that has failed over twice is listed by both servers.
+        let done: BTreeMap<_, _> =
+            done.map(|instance| ((&instance.project, &instance.name), instance)).collect();
+        let done = done.values().copied();
+        let running = done.clone().filter(|instance| instance.is(Activity::Running));
+        let restarted = running.clone().map(InstanceStatus::label).collect();
+        let restarted_on =
+            running.filter_map(|instance| Some(instance.location.as_ref()?.to_string())).collect();
+        let left_stopped =
+            done.filter(|instance| instance.is_left_stopped).map(InstanceStatus::label).collect();
+        let mut outcome = Self { restarted, restarted_on, left_stopped, ..Self::default() };
         for instance in placed.iter().filter(|instance| instance.is_down()) {
             let server = failed.iter().find(|server| server.name == instance.member);
             let (status, is_off) = (instance.status, server.is_some_and(|server| server.is_off()));
@@ -213,7 +227,7 @@ impl Outcome {
                 }
                 () if server.is_some_and(|server| server.is_left_on()) => &mut outcome.left_on,
                 () if status.needs_person || instance.is_held_up => &mut outcome.stuck,
-                () if is_restarting(status)
+                () if status.is_restarting()
                     || (is_off && status.step.is_none() && status.plan == PlanKind::Restart) =>
                 {
                     &mut outcome.restarting
@@ -228,7 +242,7 @@ impl Outcome {
     }
 
     fn describe(&self, has_cut_off: bool) -> Vec<String> {
-        let Self { restarted, restarting, left_stopped, waiting, awaited, left_on, stuck } = self;
+        let Self { restarted, restarting, left_stopped, waiting, awaited, left_on, stuck, .. } = self;
         let comeback = comeback(&Names::from_iter(awaited), has_cut_off);
         let sentences = [
             (restarted, format!("{restarted} {} again.", restarted.pick("runs", "run"))),

@@ -22,6 +22,17 @@ pub(crate) fn shares(facts: &Facts<'_>, worker: &WorkerReport) -> bool {
     facts.shared.is_some_and(|shared| shared.head.hosts.len() > 1 && shared.head.hosts.contains_key(name))
 }
 
+/// Whether `server` has not joined, although members do in this installation.
+///
+/// Elsewhere they may be unable to run the package, or get access by a file that Apelora does not see.
+pub(crate) fn should_have_joined(facts: &Facts<'_>, server: &Server<'_>) -> bool {
+    facts.shared.map(|shared| &shared.head.hosts).is_some_and(|hosts| {
+        hosts.len() > 1
+            && hosts.values().any(|host| host.is_member)
+            && !hosts.contains_key(server.name.as_str())
+    })
+}
+
 /// Names the members that have not joined, and those whose clean reboot may be powered off.
 pub(crate) fn about_members(facts: &Facts<'_>) -> Vec<Finding> {
     let has_worker =
@@ -32,8 +43,6 @@ pub(crate) fn about_members(facts: &Facts<'_>) -> Vec<Finding> {
     let add = |names: &Names| format!("apelora host add {}", shell_quote(names.first()));
     let mut findings = Vec::new();
 
-    // Elsewhere the members may be unable to run the package, or get access by a file that Apelora does not see.
-    let is_expected = hosts().count() > 1 && hosts().any(|(_, host)| host.is_member);
     let unlocked: Names =
         strangers().filter(|server| !has_worker(server)).map(|server| server.name).collect();
     let all: Names = strangers().map(|server| server.name).collect();
@@ -51,7 +60,7 @@ pub(crate) fn about_members(facts: &Facts<'_>) -> Vec<Finding> {
         let command =
             format!("apelora host rename {} {}", shell_quote(unlisted.first()), shell_quote(all.first()));
         findings.push(finding(Code::NotJoined, sentence).about(&all).needing_person().with_command(command));
-    } else if is_expected && !all.is_empty() {
+    } else if strangers().any(|server| should_have_joined(facts, server)) {
         let mut sentence = format!("{all} {} not joined Apelora.", all.pick("has", "have"));
         if !unlocked.is_empty() {
             sentence +=

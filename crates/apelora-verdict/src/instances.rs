@@ -11,9 +11,7 @@ use apelora_api::Activity;
 use apelora_fencing::MemberName;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::StayReason;
-use apelora_status::condition::MemberState;
-use apelora_status::document::InstanceStatus;
-use apelora_status::text::instance_label;
+use apelora_status::instance::InstanceStatus;
 
 use crate::facts::Server;
 
@@ -52,14 +50,9 @@ pub(crate) fn place<'a>(servers: &[Server<'a>]) -> Placements<'a> {
     let mut all = Vec::new();
     for server in servers {
         for status in server.instances() {
-            let is_done = step(status) == Some(RestartStep::Done);
-            let is_from_older_leader = status.activity.is_none() && !is_done;
-            let Some(member) = status.location.as_ref().or(is_from_older_leader.then_some(server.name))
-            else {
-                continue;
-            };
-            let rank = (status.needs_person, is_restarting(status), member == server.name);
-            let is_held_up = server.condition.state == MemberState::ProvenOff;
+            let Some(member) = &status.location else { continue };
+            let rank = (status.needs_person, status.is_restarting(), member == server.name);
+            let is_held_up = server.is_off() && !server.condition.is_failing_over();
             all.push(((&status.project, &status.name), Reverse(rank), Placed { member, status, is_held_up }));
         }
     }
@@ -73,27 +66,9 @@ pub(crate) fn place<'a>(servers: &[Server<'a>]) -> Placements<'a> {
     Placements { all, by_member }
 }
 
-pub(crate) fn step(status: &InstanceStatus) -> Option<RestartStep> {
-    status.step
-}
-
-/// Whether the instance's restart has begun and has not ended.
-pub(crate) fn is_restarting(status: &InstanceStatus) -> bool {
-    step(status).is_some_and(|step| !step.is_final())
-}
-
-pub(crate) fn has_activity(status: &InstanceStatus, activity: Activity) -> bool {
-    status.activity.as_ref().is_some_and(|own| *own == activity)
-}
-
-/// The instance's name for people. It includes the project, unless that is `default`.
-pub(crate) fn label(status: &InstanceStatus) -> String {
-    instance_label(&status.project, &status.name)
-}
-
 impl Placed<'_> {
     pub(crate) fn label(&self) -> String {
-        label(self.status)
+        self.status.label()
     }
 
     pub(crate) fn is_down(&self) -> bool {
@@ -102,19 +77,19 @@ impl Placed<'_> {
 
     /// Whether it runs, and a recovery would move it without starting it.
     pub(crate) fn would_stay_stopped(&self) -> bool {
-        self.status.is_left_stopped && has_activity(self.status, Activity::Running)
+        self.status.is_left_stopped && self.status.is(Activity::Running)
     }
 
     /// Why the plan leaves the instance on its member, unless it is stopped on purpose.
     pub(crate) fn stay_reason(&self) -> Option<StayReason> {
         let reason = self.status.stays_because;
-        reason.filter(|_| !has_activity(self.status, Activity::Stopped))
+        reason.filter(|_| !self.status.is(Activity::Stopped))
     }
 
     /// Whether the instance's own settings keep it on its member.
     pub(crate) fn is_immovable(&self) -> bool {
         use StayReason::{Backups, Evacuate, LocalDevice, LocalStorage, SharedVolume};
-        step(self.status) == Some(RestartStep::Stays)
+        self.status.step == Some(RestartStep::Stays)
             || matches!(
                 self.stay_reason(),
                 Some(LocalStorage | LocalDevice | Evacuate | Backups | SharedVolume)

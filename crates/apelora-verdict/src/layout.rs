@@ -12,7 +12,7 @@ use apelora_status::text::instance_label;
 
 use crate::facts::{CurrentPass, Facts};
 use crate::findings::finding;
-use crate::instances::{Placed, Placements, has_activity};
+use crate::instances::{Placed, Placements};
 use crate::protection::Cause;
 use crate::text::Names;
 
@@ -31,7 +31,7 @@ pub(crate) fn tie_of<'a>(layout: &'a Layout, instance: &Placed<'_>) -> Option<&'
 ///
 /// An instance that only lacks a target, or that only a NIC ties, has a cause and a remedy of its own.
 pub(crate) fn all_immovable(layout: &Layout, member: &MemberName, placed: &Placements<'_>) -> Option<Names> {
-    let running = placed.on(member).filter(|it| has_activity(it.status, Activity::Running));
+    let running = placed.on(member).filter(|it| it.status.is(Activity::Running));
     let name = |it: &Placed<'_>| (it.is_immovable() && tie_of(layout, it).is_none()).then(|| it.label());
     let names: Names = running.filter(|it| !it.status.is_exempt).map(name).collect::<Option<_>>()?;
     (!names.is_empty()).then_some(names)

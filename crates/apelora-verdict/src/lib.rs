@@ -8,7 +8,7 @@
 mod bmc_maps;
 mod brief;
 mod capacity;
-pub mod condition;
+mod condition;
 mod double_runs;
 pub mod evacuation;
 mod facts;
@@ -24,7 +24,6 @@ pub mod move_back;
 mod notes;
 mod protection;
 mod quorum;
-mod server_state;
 mod snapshot;
 mod succession;
 mod summary;
@@ -46,8 +45,6 @@ pub use work_safety::{PlannedWork, Quorums, already_out_of_service};
 
 use crate::instances::{Placed, Placements};
 use crate::protection::{Cause, Protection};
-use crate::server_state::Description;
-use crate::text::Names;
 
 /// Returns the verdict on the cluster.
 pub fn verdict(facts: &Facts<'_>) -> Status {
@@ -85,7 +82,7 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
         .members()
         .map(|server| {
             let causes = causes.as_ref().and_then(|causes| causes.get(server.name));
-            server_status(facts, server, causes, &placed)
+            server_status(server, causes, &placed)
         })
         .collect();
     let level = findings.iter().map(|finding| finding.level).max().unwrap_or(Level::Protected);
@@ -111,8 +108,7 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
         }
         None => {
             let sentences = headline::compose(facts, &placed, &status, outlook.clone());
-            let brief = brief::compose(facts, &placed, &status, outlook);
-            (sentences.join(" "), Brief { details: brief::details(&brief.title, &sentences), ..brief })
+            (sentences.join(" "), brief::compose(facts, &placed, &status, &sentences, outlook))
         }
     };
     if let Some(danger) = double_runs::headline(facts) {
@@ -159,12 +155,16 @@ pub fn instances(facts: &Facts<'_>, member: Option<&MemberName>) -> Instances {
                         && instance.status.step.is_none()
                         && instance.status.target.is_some() =>
                 {
-                    format!("{} But {} is not protected: {cause}.", instance.status.sentence, instance.member)
+                    format!(
+                        "{} But {} is not protected: {cause}.",
+                        instance.status.sentence(),
+                        instance.member
+                    )
                 }
                 _ if awaits_proof => {
-                    format!("{} But {} must be fenced first.", instance.status.sentence, instance.member)
+                    format!("{} But {} must be fenced first.", instance.status.sentence(), instance.member)
                 }
-                _ => tie.map_or_else(|| instance.status.sentence.clone(), layout::instance_sentence),
+                _ => tie.map_or_else(|| instance.status.sentence(), layout::instance_sentence),
             },
         }
     };
@@ -180,7 +180,6 @@ pub fn instances(facts: &Facts<'_>, member: Option<&MemberName>) -> Instances {
 
 /// `protection` is `None` if nobody watches the server.
 fn server_status(
-    facts: &Facts<'_>,
     server: &Server<'_>,
     protection: Option<&Protection>,
     placed: &Placements<'_>,
@@ -192,9 +191,10 @@ fn server_status(
         causes.map_or(Some("it is not monitored".to_owned()), |causes| causes.first().map(Cause::summary));
     ServerStatus {
         name: server.name.to_string(),
-        state: server.condition.state,
-        shown_state: server.shown_state(),
-        sentence: Description::of(facts, server).sentence(&Names::from_iter([server.name])),
+        code: server.condition.code().to_owned(),
+        state: server.state(),
+        failing_over: server.condition.is_failing_over(),
+        sentence: server.condition.summary().sentence(server.name, false),
         protected: causes.is_some_and(<[Cause]>::is_empty),
         protected_by: proofs.copied().collect(),
         network_lease: server.network_lease.clone(),

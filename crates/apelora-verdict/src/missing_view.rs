@@ -9,7 +9,7 @@ use apelora_status::network_lease::NetworkLeaseStatus;
 use apelora_status::text::ReasonText as _;
 
 use crate::facts::{CurrentPass, Facts, LeaderView, Server};
-use crate::findings::{call, finding};
+use crate::findings::finding;
 use crate::text::Names;
 use crate::valves::SHOW;
 
@@ -34,9 +34,10 @@ pub(crate) fn describe(facts: &Facts<'_>) -> (String, Finding) {
         ),
         LeaderView::Stale(text) => (
             "No worker is monitoring the servers, so none is protected.",
-            call(Code::NoLeader, text)
+            finding(Code::NoLeader, text.clone())
+                .needing_person()
                 .followed_by(last_known_valves(facts))
-                .with_command("systemctl status apelora-worker"),
+                .ending_with("See", "systemctl status apelora-worker"),
         ),
         LeaderView::Unknown(text) => {
             let draft = finding(Code::CannotTell, text.clone())

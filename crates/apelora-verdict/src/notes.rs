@@ -6,14 +6,15 @@ use std::net::IpAddr;
 use apelora_api::{Activity, Finding, FindingCode as Code};
 use apelora_fencing::restart_plan::Health;
 use apelora_status::Product;
-use apelora_status::condition::MemberState;
+use apelora_status::condition::ServerState;
 use apelora_status::forecast::Gap;
 use apelora_status::foreign_text::{quotable, shell_quote};
 use apelora_status::product::{OLD_LXD_LIMITS, return_by_hand};
+use apelora_status::text::Describe;
 
 use crate::facts::{CurrentPass, Facts, Server};
 use crate::findings::{Draft, finding};
-use crate::instances::{Placed, Placements, has_activity};
+use crate::instances::{Placed, Placements};
 use crate::text::Names;
 use crate::valves;
 
@@ -25,7 +26,7 @@ pub(crate) fn about_cluster(
 ) -> Vec<Finding> {
     let is_mapped =
         |server: &&Server<'_>| leading.map.members.iter().any(|entry| entry.member == *server.name);
-    let others = facts.servers.iter().filter(|server| server.condition.state == MemberState::NotAMember);
+    let others = facts.servers.iter().filter(|server| server.state() == ServerState::NotAMember);
     let notes = facts
         .members()
         .filter_map(health)
@@ -189,7 +190,10 @@ fn unknown_database(leading: &CurrentPass<'_>) -> Option<Draft> {
 
 fn storage_leases(leading: &CurrentPass<'_>) -> Option<Draft> {
     (!leading.lease_problems.is_empty()).then(|| {
-        let note = finding(Code::StorageLeases, leading.lease_problems.join(" "));
+        let note = finding(
+            Code::StorageLeases,
+            Vec::from_iter(leading.lease_problems.iter().map(Describe::describe)).join(" "),
+        );
         note.with_command("apelora lease check")
     })
 }
@@ -232,7 +236,7 @@ fn immovable(facts: &Facts<'_>, leading: &CurrentPass<'_>, placed: &Placements<'
 
 /// Names the instances with `activity` whose settings leave them stopped after a failure.
 fn left_stopped(placed: &Placements<'_>, activity: Activity) -> Option<Draft> {
-    let all = placed.iter().filter(|it| it.status.is_left_stopped && has_activity(it.status, activity));
+    let all = placed.iter().filter(|it| it.status.is_left_stopped && it.status.is(activity));
     let names: Names = all.map(|instance| format!("{} (on {})", instance.label(), instance.member)).collect();
     (!names.is_empty()).then(|| {
         let fate = match activity {

@@ -10,7 +10,7 @@ use apelora_fencing::restart_plan::StayReason;
 use apelora_fencing::{MemberName, ProofKind, ReasonCode, Way};
 use apelora_lease::roster::peers_for_proof;
 use apelora_status::Product;
-use apelora_status::condition::MemberState;
+use apelora_status::condition::ServerState;
 use apelora_status::forecast::Doubt;
 use apelora_status::layout::Service;
 
@@ -124,12 +124,12 @@ pub(crate) fn causes<'a>(
         lease.is_some_and(|it| it.valve.is_some() || it.unarmed != Some(Unarmed::NotInRoster))
     };
     let witnesses = peers_for_proof(facts.members().filter(is_seated).count());
-    let of_server = |server: &Server<'_>| match server.condition.state {
+    let of_server = |server: &Server<'_>| match server.state() {
         _ if server.is_in_planned_work() => Cause::Away("it is in planned maintenance").into(),
         _ if server.is_cut_off() => Cause::Away("it is fenced (network lease)").into(),
         _ if server.is_off() => Cause::Away("it is fenced").into(),
-        MemberState::Unknown => Cause::Away("its state is unknown").into(),
-        MemberState::Booting => Cause::Away("it may be booting").into(),
+        ServerState::Unknown => Cause::Away("its state is unknown").into(),
+        ServerState::Booting => Cause::Away("it may be booting").into(),
         _ if !server.runs() && server.is_evacuated() => Cause::Away("it is unreachable").into(),
         _ if !server.runs() => Cause::Away("it is offline").into(),
         _ => {

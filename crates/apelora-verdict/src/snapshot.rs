@@ -7,19 +7,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use apelora_api::{Leader, LeaderState, NetworkLease, Unarmed};
+use apelora_api::{BmcMapStatus, Leader, LeaderState, NetworkLease, Unarmed};
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::decision_input::{MemberFacts, World};
 use apelora_fencing::ids::{HolderId, MemberName};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::stored_rows::MemberRow;
-use apelora_status::document::{MappedStatus, MemberStatus, PassStatus, StatusDocument};
+use apelora_status::document::{MapCondition, MappedStatus, MemberStatus, PassStatus, StatusDocument};
 use apelora_status::leader_rows::{LeaseState, StatusRow};
 use apelora_status::outage::OutageTracker;
 use apelora_status::time::format_duration;
 use apelora_status::worker_report::WorkerReport;
 
-use crate::condition;
 use crate::facts::{CurrentPass, Facts, LeaderView, Server};
 
 /// Maximum age of the leader's latest pass for its report to count as current.
@@ -34,6 +33,8 @@ const RELEASE_AGE_MAX: Duration = Duration::from_secs(15);
 pub struct StoredCluster {
     /// The stored members.
     pub members: BTreeMap<MemberName, MemberRow>,
+    /// The users whose manual confirmations are the members' latest proofs.
+    pub confirmed_by: BTreeMap<MemberName, String>,
     /// The leader lease.
     pub lease: LeaseState,
     /// The last published status document.
@@ -154,6 +155,36 @@ impl Snapshot {
     /// Returns the member's entry in the leader's BMC map.
     pub fn map_entry(&self, member: &MemberName) -> Option<&MappedStatus> {
         self.report()?.map.members.iter().find(|item| item.member == *member)
+    }
+
+    /// Describes the leader's BMC map, with the names that only the map or only the cluster has.
+    pub fn map(&self) -> Option<BmcMapStatus> {
+        let map = &self.report()?.map;
+        let world = self.world().filter(|world| world.view.readable && map.condition == MapCondition::Valid);
+        let mismatch = |facts: &MemberFacts| match (&facts.name, facts.mapped, &facts.status) {
+            (name, true, None) => Some(format!(
+                "The map names {name}, which is not a member of the cluster: correct or remove the entry."
+            )),
+            (name, false, Some(_)) => {
+                Some(format!("The map does not name {name}: it cannot be powered off."))
+            }
+            _ => None,
+        };
+        let mismatches = world.into_iter().flat_map(|world| &world.members).filter_map(mismatch);
+        Some(BmcMapStatus {
+            condition: map.condition,
+            sha256: map.sha256.clone(),
+            problem: map.problem.clone(),
+            warnings: map.warnings.iter().cloned().chain(mismatches).collect(),
+        })
+    }
+
+    pub(crate) fn is_after_gap(&self) -> bool {
+        self.stored.outages.has_just_resumed()
+    }
+
+    pub(crate) fn confirmed_by(&self, member: &MemberName) -> Option<&str> {
+        self.stored.confirmed_by.get(member).map(String::as_str)
     }
 
     pub(crate) fn member_row(&self, member: &MemberName) -> Option<&MemberRow> {
@@ -288,7 +319,7 @@ impl Snapshot {
         Facts {
             watch: self.watch(),
             leader_state: self.leader_state(),
-            is_after_gap: self.stored.outages.has_just_resumed(),
+            is_after_gap: self.is_after_gap(),
             recent_outage: self.stored.outages.recent_cluster_outage(),
             servers: self.member_names().into_iter().map(|name| self.server(name)).collect(),
             workers: self.workers().collect(),
@@ -327,14 +358,15 @@ impl Snapshot {
 
     fn server<'a>(&'a self, name: &'a MemberName) -> Server<'a> {
         let row = self.member_row(name);
+        let may_open_within = self.verdict(name).and_then(|it| it.network_lease.as_ref()?.may_open_within_ms);
         Server {
             name,
             listed: self.cluster_status(name),
-            condition: condition::for_member(self, name),
+            condition: self.condition(name),
             status: self.verdict(name),
             network_lease: self.network_lease(name),
+            may_open_soon: may_open_within.map(Duration::from_millis) > self.report_age(),
             proof: self.proof_kind(name),
-            confirmed_by: None,
             is_locked: row.is_some_and(MemberRow::is_locked),
             has_failed: self.stored.outages.has_failed(name),
             double_run: row.and_then(|row| row.double_run.as_ref()),
@@ -393,6 +425,7 @@ mod tests {
         };
         Snapshot::new(StoredCluster {
             members: BTreeMap::new(),
+            confirmed_by: BTreeMap::new(),
             lease,
             status: Some(row),
             workers: Vec::new(),

@@ -8,7 +8,7 @@ use apelora_sharing::Role;
 use apelora_status::worker_report::{Host, WorkerReport};
 
 use crate::facts::Facts;
-use crate::instances::{Placed, has_activity};
+use crate::instances::Placed;
 use crate::protection::Cause;
 
 /// The number of Galera servers that keeps its majority when one is lost.
@@ -177,7 +177,7 @@ fn instances_named<'p, 'a>(host: &Host, placed: &'p [Placed<'a>]) -> Vec<&'p Pla
     let is_host = |instance: &&Placed<'_>| {
         instance.status.name.eq_ignore_ascii_case(name)
             && project.is_none_or(|project| instance.status.project == project)
-            && !has_activity(instance.status, Activity::Stopped)
+            && !instance.status.is(Activity::Stopped)
     };
     placed.iter().filter(is_host).collect()
 }

@@ -4,7 +4,7 @@ use apelora_api::{Activity, ClusterSummary, LeaderState, QuorumSummary};
 use apelora_status::layout::Quorum;
 
 use crate::facts::{Facts, LeaderView};
-use crate::instances::{Placed, Placements, has_activity};
+use crate::instances::{Placed, Placements};
 use crate::quorum::is_up;
 use crate::succession::{DatabaseNodes, LocatedWorker};
 
@@ -28,7 +28,7 @@ fn instances_down(facts: &Facts<'_>, placed: &Placements<'_>) -> Option<usize> {
     let down = placed.iter().filter(|instance| instance.is_down()).count();
     let mut on_failed =
         facts.members().filter(|server| !server.is_up()).flat_map(|server| placed.on(server.name));
-    (down > 0 || !on_failed.any(|instance| has_activity(instance.status, Activity::Unknown))).then_some(down)
+    (down > 0 || !on_failed.any(|instance| instance.status.is(Activity::Unknown))).then_some(down)
 }
 
 fn has_database_quorum(facts: &Facts<'_>) -> bool {

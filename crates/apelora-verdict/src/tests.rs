@@ -13,22 +13,29 @@ mod work_safety;
 use apelora_api::LeaderState;
 use apelora_fencing::ProofKind;
 use apelora_fencing::ReasonCode;
+use apelora_fencing::Way;
 use apelora_fencing::bmc_map::Provider;
+use apelora_fencing::cluster_view::EvacuationStatus;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::decide::Action;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::Health;
 use apelora_fencing::stored_rows::DoubleRun;
 use apelora_status::Product;
-use apelora_status::condition::{Condition, MemberState};
-use apelora_status::document::PlanKind;
-use apelora_status::document::{InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus};
+use apelora_status::condition::{
+    Amendment, Blocker, BootStart, Cause, Condition, Failover, Fenced, Lock, Unreachable,
+};
+use apelora_status::document::{MapCondition, MapStatus, MappedStatus, MemberStatus};
 use apelora_status::forecast::Doubt;
 use apelora_status::forecast::Forecast;
+use apelora_status::instance::InstanceStatus;
+use apelora_status::instance::PlanKind;
 use apelora_status::layout::Layout;
+use apelora_status::storage_lease::LockspaceProblem;
 use apelora_status::worker_report::{Host, WorkerReport};
 
 use super::*;
+use crate::text::Names;
 
 struct Member {
     status: MemberStatus,
@@ -46,7 +53,7 @@ struct Cluster {
     workers: Vec<WorkerReport>,
     failing_targets: Vec<String>,
     shared: Option<apelora_sharing::Shared>,
-    lease_problems: Vec<String>,
+    lease_problems: Vec<LockspaceProblem>,
     roster_problem: Option<&'static str>,
     layout: Layout,
     product: Product,
@@ -70,9 +77,34 @@ fn named<T: serde::de::DeserializeOwned>(name: &str) -> T {
     serde_json::from_value(name.into()).unwrap()
 }
 
-fn condition(state: MemberState, needs_person: bool) -> Condition {
-    let condition = Condition::new(state, state.as_str().replace('_', " "));
-    Condition { needs_person, will_be_switched_off: false, ..condition }
+/// Returns a typical condition with this `state` in the API, or that of an evacuated server that is `unreachable`.
+fn condition(state: &str, needs_person: bool) -> Condition {
+    let cause = match state {
+        "healthy" => Cause::Healthy,
+        "evacuated" => Cause::Evacuated(EvacuationStatus::Evacuated),
+        "unreachable" => Cause::Unreachable(Unreachable::Unwatched),
+        "silent" => Cause::Delayed { reason: ReasonCode::AnotherInProgress, will_be_fenced: false },
+        "locked" => Cause::Locked,
+        "booting" => {
+            Cause::Booting { start: BootStart::AwaitsPower, left: Default::default(), down_for: None }
+        }
+        "being_switched_off" => Cause::Fencing { way: Way::PowerOff, is_sent: false },
+        "not_proven_off" => blocked(ReasonCode::BmcUnreachable, true),
+        "proven_off" => fenced(ProofKind::PowerOff, Failover::Ended),
+        "restarting_elsewhere" => fenced(ProofKind::PowerOff, Failover::Running),
+        "not_a_member" => Cause::OnlyMapped,
+        "unknown" => Cause::Unreadable,
+        other => panic!("{other}"),
+    };
+    Condition::from(cause).with_needs_person(needs_person)
+}
+
+fn blocked(reason: ReasonCode, is_overdue: bool) -> Cause {
+    Cause::Blocked(Blocker { reason, way: Way::PowerOff, lacks_bmc: false, is_overdue, was_sent: false })
+}
+
+fn fenced(proof: ProofKind, failover: Failover) -> Cause {
+    Cause::Fenced(Fenced { proof, was_sent: false, confirmed_by: None, reboot: None, failover })
 }
 
 fn host(name: &str) -> Host {
@@ -95,19 +127,17 @@ fn worker(on: &str, database: &str, database_copies: usize) -> WorkerReport {
 fn member(name: &str) -> Member {
     let status = MemberStatus {
         member: name.into(),
-        condition: condition(MemberState::Healthy, false),
+        condition: condition("healthy", false),
         action: Action::Refuse,
-        sentence: String::new(),
+        failure: None,
         guards: Vec::new(),
         check: None,
         power: None,
         health: None,
         has_stopped_answering: false,
-        needs_restore: false,
         answers: true,
         may_be_returning: false,
         has_just_returned: false,
-        is_flapping: false,
         was_sent_power_off: Some(false),
         instances: Vec::new(),
         forecast: Some(Forecast::default()),
@@ -129,20 +159,9 @@ fn member(name: &str) -> Member {
 /// An instance that runs on `location`, and would go to s1.
 fn instance(name: &str, location: &str) -> InstanceStatus {
     InstanceStatus {
-        project: "default".to_owned(),
-        name: name.to_owned(),
-        plan: PlanKind::Restart,
-        target: Some("s1".into()),
-        step: None,
-        sentence: "It would move.".to_owned(),
-        needs_person: false,
         location: Some(location.into()),
         activity: Some(Activity::Running),
-        stays_because: None,
-        valve_gap: None,
-        is_left_stopped: false,
-        is_exempt: false,
-        waits_because: None,
+        ..InstanceStatus::new("default", name, PlanKind::Restart, Some("s1".into()))
     }
 }
 
@@ -211,14 +230,13 @@ impl Cluster {
     }
 
     /// Lists a member as Offline. The others then lack a majority for a second failure.
-    fn fail(&mut self, name: &str, state: MemberState, needs_person: bool) -> &mut Member {
+    fn fail(&mut self, name: &str, state: &str, needs_person: bool) -> &mut Member {
         let forecasts = self.members.iter_mut().filter_map(|it| it.status.forecast.as_mut());
         forecasts.for_each(|it| it.refusals.push(ReasonCode::NotMinority));
         let member = self.member(name);
         (member.listed, member.status.forecast) = (Some("Offline"), None);
         member.status.condition = condition(state, needs_person);
-        let is_fenced = matches!(state, MemberState::ProvenOff | MemberState::RestartingElsewhere);
-        member.proof = is_fenced.then_some(ProofKind::PowerOff);
+        member.proof = member.status.condition.fenced().map(|fenced| fenced.proof);
         member
     }
 
@@ -241,11 +259,24 @@ impl Cluster {
         let servers = self.members.iter().map(|member| Server {
             name: &member.status.member,
             listed: member.listed.map(ListedStatus::from_name),
-            condition: member.status.condition.clone(),
+            condition: member.status.condition.clone().amend(&Amendment {
+                lock: member.is_locked.then_some(Lock::Work),
+                is_isolated: member
+                    .status
+                    .network_lease
+                    .as_ref()
+                    .is_some_and(apelora_status::network_lease::NetworkLeaseStatus::is_closed),
+                is_after_gap: self.is_after_gap,
+                confirmed_by: None,
+            }),
             status: Some(&member.status),
             network_lease: member.status.network_lease.as_ref().map(Into::into),
+            may_open_soon: member
+                .status
+                .network_lease
+                .as_ref()
+                .is_some_and(|it| it.may_open_within_ms.is_some()),
             proof: member.proof,
-            confirmed_by: None,
             is_locked: member.is_locked,
             double_run: member.double_run.as_ref(),
             has_failed: member.has_failed,
@@ -368,7 +399,7 @@ fn a_misspelt_name_in_the_map_is_no_fifth_server() {
     let mut cluster = Cluster::new();
     cluster.refuse(&["s3"], "not_mapped");
     let mut stranger = member("S3");
-    (stranger.listed, stranger.status.condition) = (None, condition(MemberState::NotAMember, false));
+    (stranger.listed, stranger.status.condition) = (None, condition("not_a_member", false));
     cluster.members.insert(0, stranger);
     cluster.assert(1, true, "3 of 4 servers are protected.");
     assert!(cluster.verdict().findings[1].sentence.ends_with("The cluster spells it s3."));
@@ -483,7 +514,7 @@ fn after_a_failure_each_instance_is_named_and_counted_once() {
         ..staying(name, "s3", "local_storage")
     };
     let deleted = InstanceStatus { location: None, activity: Some(Activity::Stopped), ..moved("scratch") };
-    cluster.fail("s3", MemberState::ProvenOff, true).status.instances =
+    cluster.fail("s3", "proven_off", true).status.instances =
         vec![down("cache"), moved("db2"), down("licence"), moved("queue"), deleted];
     cluster.member("s4").status.instances = vec![instance("db2", "s4"), instance("queue", "s4")];
     cluster.assert(
@@ -498,7 +529,7 @@ fn after_a_failure_each_instance_is_named_and_counted_once() {
 
     let s3 = &mut cluster.member("s3").status;
     s3.instances.retain(|instance| !instance.needs_person);
-    s3.condition = condition(MemberState::ProvenOff, false);
+    s3.condition = condition("proven_off", false);
     cluster.assert(
         1,
         true,
@@ -514,22 +545,26 @@ fn a_failure_that_apelora_handles_is_down_and_needs_nobody() {
         activity: Some(Activity::Down),
         ..instance("web", "s3")
     };
-    cluster.fail("s3", MemberState::RestartingElsewhere, false).status.instances = vec![web];
+    cluster.fail("s3", "restarting_elsewhere", false).status.instances = vec![web];
     cluster.assert(2, false, "s3 is fenced (BMC reads Off). web is being restarted.");
     cluster.member("s3").status.instances[0].step = None;
-    cluster.member("s3").status.condition = condition(MemberState::NotProvenOff, true);
-    cluster.assert(2, true, "s3 is offline and not fenced. web is down. Action required.");
+    cluster.member("s3").status.condition = condition("not_proven_off", true);
+    cluster.assert(
+        2,
+        true,
+        "s3 is offline and not fenced: its BMC is unreachable. web is down. Action required.",
+    );
 }
 
 #[test]
 fn a_server_that_is_not_fenced_has_one_cause_one_command_and_one_runbook() {
     let mut cluster = Cluster::new();
-    let mut fail = |reason: &str, cause: &str| {
-        let status = &mut cluster.fail("s3", MemberState::NotProvenOff, true).status;
-        status.condition = status.condition.clone().with_reason(reason).with_cause(cause);
+    let mut fail = |reason: &str| {
+        let status = &mut cluster.fail("s3", "not_proven_off", true).status;
+        status.condition.cause = blocked(named(reason), true);
         cluster.verdict()
     };
-    let status = fail("bmc_unreachable", "its BMC is unreachable");
+    let status = fail("bmc_unreachable");
     assert_eq!(status.headline, "s3 is offline and not fenced: its BMC is unreachable. Action required.");
     assert!(status.headline.starts_with(&status.servers[2].sentence));
     let (finding, advice) = (&status.findings[0], status.findings[0].instructions());
@@ -541,7 +576,7 @@ fn a_server_that_is_not_fenced_has_one_cause_one_command_and_one_runbook() {
     // A program may run the released field without reading any precondition.
     assert_eq!(finding.command.as_deref(), Some("apelora member show s3"));
 
-    let finding = fail("not_minority", "half are offline").findings.remove(0);
+    let finding = fail("not_minority").findings.remove(0);
     assert!(finding.instructions().text.starts_with("Check network and power first."));
     assert_eq!(finding.runbook(), Some("runbooks/night#the-majority-is-lost"));
 }
@@ -549,8 +584,10 @@ fn a_server_that_is_not_fenced_has_one_cause_one_command_and_one_runbook() {
 #[test]
 fn a_server_that_is_just_coming_back_wakes_nobody() {
     let mut cluster = Cluster::new();
-    let s3 = &mut cluster.fail("s3", MemberState::Silent, true).status;
-    (s3.condition.reason, s3.may_be_returning) = (Some("still_runs".to_owned()), true);
+    let s3 = &mut cluster.fail("s3", "silent", true).status;
+    let still_runs =
+        Cause::StillRuns { sign: None, product: Product::Incus, left: None, will_be_fenced: false };
+    (s3.condition.cause, s3.may_be_returning) = (still_runs, true);
     cluster.assert(2, false, "s3 is offline: it still shows signs of life.");
     cluster.member("s3").status.may_be_returning = false;
     cluster.assert(2, true, "s3 is offline: it still shows signs of life. Action required.");
@@ -558,13 +595,11 @@ fn a_server_that_is_just_coming_back_wakes_nobody() {
 
 #[test]
 fn a_reading_that_is_missing_after_an_outage_is_no_obstacle_yet() {
-    let blocked = "s3 is offline: it cannot be fenced, because the members disagree.";
-    for (is_after_gap, headline) in [(true, "s3 is offline."), (false, blocked)] {
+    let refused = "s3 is offline: it cannot be fenced, because no second member confirms that it is offline.";
+    for (is_after_gap, headline) in [(true, "s3 is offline."), (false, refused)] {
         let mut cluster = Cluster { is_after_gap, ..Cluster::new() };
-        let s3 = &mut cluster.fail("s3", MemberState::Silent, false).status;
-        let condition = &mut s3.condition;
-        condition.reason = Some("view_disagrees".to_owned());
-        condition.cause = Some("the members disagree".to_owned());
+        let s3 = &mut cluster.fail("s3", "silent", false).status;
+        s3.condition.cause = blocked(ReasonCode::ViewDisagrees, false);
         cluster.assert(2, false, headline);
     }
 }
@@ -572,7 +607,7 @@ fn a_reading_that_is_missing_after_an_outage_is_no_obstacle_yet() {
 #[test]
 fn pending_fencing_is_not_called_impossible() {
     let mut cluster = Cluster::new();
-    cluster.fail("s3", MemberState::Silent, false);
+    cluster.fail("s3", "silent", false);
     cluster.assert(2, false, "s3 is offline. No action required yet.");
 }
 
@@ -587,7 +622,7 @@ fn an_old_reading_of_the_targets_shows_no_lack_of_room() {
 #[test]
 fn repair_of_a_fenced_server_begins_with_a_power_lock() {
     let mut cluster = Cluster::new();
-    cluster.fail("s3", MemberState::ProvenOff, true);
+    cluster.fail("s3", "proven_off", true);
     let command = |cluster: &Cluster| cluster.verdict().findings[0].instructions().command.unwrap();
     assert_eq!(command(&cluster), "apelora member work start s3 --reason repair");
     cluster.member("s3").has_node = false;
@@ -600,7 +635,7 @@ fn repair_of_a_fenced_server_begins_with_a_power_lock() {
 #[test]
 fn a_locked_server_that_reboots_is_planned_work_until_it_takes_too_long() {
     let mut cluster = Cluster::new();
-    let s2 = cluster.fail("s2", MemberState::Locked, false);
+    let s2 = cluster.fail("s2", "locked", false);
     s2.is_locked = true;
     s2.status.instances = vec![InstanceStatus { activity: Some(Activity::Down), ..instance("web", "s2") }];
     cluster.assert(
@@ -609,7 +644,7 @@ fn a_locked_server_that_reboots_is_planned_work_until_it_takes_too_long() {
         "0 of 4 servers are protected. s2 is in planned maintenance. web is down meanwhile.",
     );
     assert!(cluster.verdict().findings[0].sentence.ends_with("is offline. web is down meanwhile."));
-    cluster.member("s2").status.condition = condition(MemberState::Locked, true);
+    cluster.member("s2").status.condition = condition("locked", true);
     cluster.assert(2, true, "s2 is offline and locked. web is down. Action required.");
 }
 
@@ -709,7 +744,7 @@ fn other_peoples_text_cannot_reverse_the_verdict_or_pose_as_a_command() {
     let mut cluster = Cluster { failing_targets: vec![text.to_owned()], ..Cluster::new() };
     let down =
         InstanceStatus { project: text.to_owned(), activity: Some(Activity::Down), ..instance("db", "s3") };
-    cluster.fail("s3", MemberState::NotProvenOff, true).status.instances.push(down);
+    cluster.fail("s3", "not_proven_off", true).status.instances.push(down);
     let status = cluster.verdict();
     assert!(status.headline.contains("a'apelora disable' [2J /db is down."), "{}", status.headline);
     let sentences: String = status.findings.iter().map(|finding| finding.sentence.as_str()).collect();
@@ -731,12 +766,17 @@ fn long_lists_are_shortened() {
 
 #[test]
 fn a_takeover_that_would_not_work_is_a_note() {
-    let cluster = Cluster { lease_problems: vec!["sanlock is too old.".to_owned()], ..Cluster::new() };
+    let problem = serde_json::json!({"lockspace": "vg", "kind": {"NoTakeover": "OldFormat"}});
+    let cluster =
+        Cluster { lease_problems: vec![serde_json::from_value(problem).unwrap()], ..Cluster::new() };
     let status = cluster.verdict();
     assert_eq!(cluster.findings(), ["storage_leases"]);
     assert_eq!(
         (status.level, status.findings[0].sentence.as_str()),
-        (Level::Protected, "sanlock is too old.")
+        (
+            Level::Protected,
+            "Restarts would wait for the locks in vg to expire: they cannot be taken over in the on-disk format of sanlock 3."
+        )
     );
 }
 
@@ -802,7 +842,9 @@ fn every_row_of_the_table_is_raised() {
     let source: String =
         files.filter_map(|file| std::fs::read_to_string(file.unwrap().path()).ok()).collect();
     for code in apelora_api::FindingCode::ALL {
-        let is_state = MemberState::ALL.iter().any(|state| state.as_str() == code.kind().code);
+        let states =
+            ["silent", "booting", "being_switched_off", "restarting_elsewhere", "not_proven_off", "unknown"];
+        let is_state = states.iter().any(|state| condition(state, false).code() == code.kind().code);
         assert!(is_state || source.contains(&format!("Code::{code:?}")), "{code:?}");
     }
 }

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use apelora_api::{Activity, Finding, FindingCode as Code, Level, NetworkLease, Unarmed, Valve};
 use apelora_status::foreign_text::quotable;
 use apelora_status::layout::LocklessPool;
+use apelora_status::text::unusable_roster_text;
 
 use crate::facts::{CurrentPass, Facts, Server};
 use crate::findings::{Draft, call, finding};
-use crate::instances::{Placed, has_activity, is_restarting};
+use crate::instances::Placed;
 use crate::text::Names;
 
 pub(crate) const SHOW: &str = "apelora network-lease show";
@@ -32,8 +33,16 @@ pub(crate) fn closed(facts: &Facts<'_>, placed: &[Placed<'_>]) -> Vec<Finding> {
         "Incus does not start on {waiting}, because too few members answer the agent there. After a rollback of the \
          system disk, run `apelora network-lease enable`."
     );
-    let calls = call_to(&closed, Code::ValveClosed, &cut_off).into_iter();
-    let calls = calls.chain(call_to(&waiting, Code::IncusWaits, &waits));
+    let report = |names: &Names, code: Code, cause: &str| {
+        let mut servers =
+            facts.members().filter(|server| names.0.iter().any(|name| name == server.name.as_str()));
+        if names.is_empty() || servers.any(|server| !server.may_open_soon) {
+            return call_to(names, code, cause);
+        }
+        Some(finding(code, format!("{cause} That ends within seconds if the network is back.")).about(names))
+    };
+    let calls = report(&closed, Code::ValveClosed, &cut_off).into_iter();
+    let calls = calls.chain(report(&waiting, Code::IncusWaits, &waits));
     let barred = facts.members().filter_map(|server| barred(server, placed));
     calls.chain(barred).map(|draft| draft.with_command(SHOW).into()).collect()
 }
@@ -48,9 +57,9 @@ fn barred(server: &Server<'_>, placed: &[Placed<'_>]) -> Option<Draft> {
     let lease =
         server.network_lease.as_ref().filter(|it| it.tells_reboot() || (server.runs() && it.is_barred()))?;
     let is_down = |instance: &&Placed<'_>| {
-        let is_cut_off = server.runs() && has_activity(instance.status, Activity::Running);
+        let is_cut_off = server.runs() && instance.status.is(Activity::Running);
         instance.member == server.name
-            && !is_restarting(instance.status)
+            && !instance.status.is_restarting()
             && (instance.is_down() || is_cut_off)
     };
     let down: Names = placed.iter().filter(is_down).map(Placed::label).collect();
@@ -65,7 +74,8 @@ fn barred(server: &Server<'_>, placed: &[Placed<'_>]) -> Option<Draft> {
 
 /// Warns of the faults that close all valves when they spread, and of pools on which a closed valve is not enough.
 pub(crate) fn warnings(facts: &Facts<'_>, leading: &CurrentPass<'_>) -> Vec<Finding> {
-    let roster = leading.roster_problem.map(|problem| finding(Code::RosterUnusable, problem.to_owned()));
+    let roster =
+        leading.roster_problem.map(|problem| finding(Code::RosterUnusable, unusable_roster_text(problem)));
     let drafts = [
         roster,
         outlived_bars(facts),

@@ -3,8 +3,8 @@
 use apelora_api::{NetworkLease, Unarmed};
 use apelora_fencing::restart_plan::StayReason;
 use apelora_fencing::{ProofKind, ReasonCode, Way};
-use apelora_status::document::PlanKind;
 use apelora_status::forecast::{Doubt, Forecast};
+use apelora_status::instance::PlanKind;
 
 use crate::instances::Placed;
 use crate::protection::{Cause, Protection};

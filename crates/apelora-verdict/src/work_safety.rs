@@ -6,7 +6,7 @@ use apelora_fencing::network_lease::Unarmed;
 use apelora_lease::Valve;
 use apelora_lease::roster::peers_for_lease;
 use apelora_status::Product;
-use apelora_status::condition::MemberState;
+use apelora_status::condition::ServerState;
 use apelora_status::foreign_text::shell_quote;
 use apelora_status::layout::Quorum;
 
@@ -101,7 +101,7 @@ impl PlannedWork<'_> {
     }
 
     fn members(&self) -> impl Iterator<Item = &Member> {
-        self.all.iter().filter(|member| member.condition.state != MemberState::NotAMember)
+        self.all.iter().filter(|member| member.condition.state != ServerState::NotAMember)
     }
 
     /// Whether a member may be down during the work. The holder of a lock may unplug it at any moment.
@@ -222,7 +222,7 @@ fn absence(member: &Member) -> Vec<&'static str> {
         (matches!(member.status, Some(ListedStatus::Moved(_))), "evacuated"),
         (member.has_failed() && !is_barred(member), if member.online { "unreachable" } else { "offline" }),
         (is_barred(member), "barred"),
-        (member.status.is_some() && member.condition.state == MemberState::Unknown, "in an unknown state"),
+        (member.status.is_some() && member.condition.state == ServerState::Unknown, "in an unknown state"),
     ];
     causes.into_iter().filter_map(|(applies, cause)| applies.then_some(cause)).collect()
 }

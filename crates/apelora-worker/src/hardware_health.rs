@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use apelora_fencing::MemberName;
 use apelora_fencing::bmc_map::BmcMap;
 use apelora_fencing::restart_plan::Health;
-use apelora_status::condition::MemberState;
+use apelora_status::condition::ServerState;
 use apelora_status::document::MemberStatus;
 
 use crate::shared_state::lock;
@@ -24,7 +24,7 @@ impl HardwareHealth {
 
     /// The health to publish. It is not known after a failed reading, or while the member's state is not.
     pub(crate) fn current(&self, member: &MemberStatus) -> Option<Health> {
-        let is_seen = member.condition.state != MemberState::Unknown;
+        let is_seen = member.condition.state() != ServerState::Unknown;
         self.get(&member.member).filter(|_| is_seen && member.power.is_some())
     }
 
@@ -46,6 +46,7 @@ impl HardwareHealth {
 
 #[cfg(test)]
 mod tests {
+    use apelora_status::condition::{Cause, Condition};
     use serde_json::json;
 
     use super::*;
@@ -54,15 +55,17 @@ mod tests {
     fn an_old_health_is_not_published() {
         let members = HardwareHealth::default();
         members.record(&"s1".into(), Some(Health::Ok));
-        for (state, is_read, health) in
-            [("healthy", true, Some(Health::Ok)), ("not_proven_off", false, None), ("unknown", true, None)]
-        {
+        for (state, is_read, health) in [
+            (Cause::Healthy, true, Some(Health::Ok)),
+            (Cause::Late, false, None),
+            (Cause::Unreadable, true, None),
+        ] {
             let member = json!({
-                    "member": "s1", "action": "refuse", "sentence": "", "guards": [], "answers": false, "instances": [],
-                    "condition": {"state": state, "needs_person": false, "will_be_switched_off": false, "sentence": "", "brief": ""},
+                    "member": "s1", "action": "refuse", "guards": [], "answers": false, "instances": [],
+                    "condition": Condition::from(state.clone()),
                     "power": is_read.then(|| json!({"age_ms": 0, "state": "On"})),
             });
-            assert_eq!(members.current(&serde_json::from_value(member).unwrap()), health, "{state}");
+            assert_eq!(members.current(&serde_json::from_value(member).unwrap()), health, "{state:?}");
         }
     }
 

@@ -13,7 +13,6 @@ use apelora_fencing::restart_plan::Health;
 use apelora_fencing::write::{LockTakeover, RecordOutcome};
 use apelora_fencing::{Epoch, MemberName, ReasonCode, RecordId};
 use apelora_leader::event::StepDownCause;
-use apelora_status::condition::Condition;
 use apelora_store::CreatedNode;
 use tokio::sync::mpsc;
 use tracing::{Level, debug, error, info, warn};
@@ -34,7 +33,7 @@ pub enum Notice {
     /// A request was withheld, because it would violate this invariant.
     InvariantViolated(Invariant),
     /// The condition of a member has changed.
-    ConditionChanged { member: MemberName, condition: Condition },
+    ConditionChanged { member: MemberName, sentence: String, needs_person: bool },
     /// A member's status in the cluster has changed to something other than Offline. For Offline, see
     /// [`Self::GraceStarted`].
     StatusChanged {
@@ -259,7 +258,7 @@ impl Notice {
                 warn_if(!matches!(reason, StepDownReason::Stopped | StepDownReason::OwnHostDiscovered)),
             ),
             Self::InvariantViolated(_) => ("invariant_violated", Level::ERROR),
-            Self::ConditionChanged { condition, .. } => ("state", warn_if(condition.needs_person)),
+            Self::ConditionChanged { needs_person, .. } => ("state", warn_if(*needs_person)),
             Self::StatusChanged { status, .. } => {
                 ("seen", warn_if(!status.as_ref().is_some_and(ListedStatus::is_alive)))
             }

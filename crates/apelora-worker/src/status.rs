@@ -21,12 +21,12 @@ pub(crate) fn change_key(status: &StatusDocument) -> String {
         status.dry_run, status.settings, status.in_progress, status.map, status.roster_problem, status.layout
     );
     for member in &status.members {
-        let reasons: Vec<_> = member.guards.iter().map(|guard| &guard.reason).collect();
+        let reasons: Vec<_> = member.guards.iter().map(|guard| &guard.refusal).collect();
         let check = member.check.as_ref().map(|check| (&check.reason, &check.detail));
         let power = member.power.as_ref().map(|power| &power.state);
         let _ = write!(change_key, "{:?} {:?} {:?} ", member.forecast, member.network_lease, member.away);
         // During a failure, the condition's sentence counts seconds, so the key changes with every pass.
-        let condition = &member.condition.sentence;
+        let condition = member.sentence();
         let _ = write!(
             change_key,
             "{} {} {reasons:?} {check:?} {power:?} {condition:?} {:?} {:?};",

@@ -1,4 +1,3 @@
-use apelora_status::condition::MemberState;
 use apelora_status::forecast::Doubt;
 
 use super::*;
@@ -41,10 +40,16 @@ fn the_manual_has_the_table() {
 
 #[test]
 fn doubts_and_the_states_of_a_failed_server_have_rows() {
-    use MemberState::{Evacuated, Healthy, Locked, Unprotected};
-    // A member in one of these states has no finding, or one with another code.
-    let failed = MemberState::ALL.iter().filter(|it| ![Locked, Unprotected, Evacuated, Healthy].contains(it));
-    for code in failed.map(|state| state.as_str()).chain(Doubt::ALL.iter().map(<&str>::from)) {
+    let failed = [
+        "silent",
+        "booting",
+        "being_switched_off",
+        "not_proven_off",
+        "proven_off",
+        "restarting_elsewhere",
+        "unknown",
+    ];
+    for code in failed.into_iter().chain(Doubt::ALL.iter().map(<&str>::from)) {
         assert!(code.parse::<FindingCode>().is_ok(), "{code}");
     }
 }

@@ -10,7 +10,7 @@ use apelora_fencing::stored_rows::ProofRow;
 use apelora_fencing::wait::Wait;
 use apelora_leader::Supervisor;
 use apelora_leader::recovery::{InstanceState, InstanceView, RecoveryView, RestartKey};
-use apelora_status::document::{Activity, InstanceStatus, PlanKind};
+use apelora_status::instance::{Activity, InstanceState as State, InstanceStatus, PlanKind};
 use apelora_status::outage::{InstanceSample, RunState};
 
 /// What each instance of the member adds to [`Wait::Autostart`], because Incus starts them in turn.
@@ -47,10 +47,8 @@ pub(super) fn describe_activity(
     if location != member || status.needs_person {
         return;
     }
-    if let Some((sentence, needs_person)) =
-        trouble_on_running_member(recovery, location, autostart_time, entry)
-    {
-        (status.sentence, status.needs_person, status.waits_because) = (sentence, needs_person, None);
+    if let Some(trouble) = trouble_on_running_member(recovery, location, autostart_time, entry) {
+        (status.state, status.needs_person) = trouble;
     }
 }
 
@@ -60,16 +58,12 @@ fn trouble_on_running_member(
     member: &MemberName,
     autostart_time: Duration,
     entry: InstanceView<'_>,
-) -> Option<(String, bool)> {
+) -> Option<(State, bool)> {
     let RecoveryView { now, supervisor, .. } = recovery;
     let view = supervisor.member(member);
     let seen = entry.sighting.filter(|seen| seen.problem.is_none() && view.proof().is_none())?;
     if seen.state == InstanceState::Error {
-        let sentence = format!(
-            "Incus lists it as Error on {member}. Check its pool, its disks and its log, then stop it by force and \
-             start it."
-        );
-        return Some((sentence, !entry.is_error_new));
+        return Some((State::Error(member.clone()), !entry.is_error_new));
     }
     let is_evacuated = matches!(view.status(), Some(ListedStatus::Moved(_)));
     if !(view.is_up() || (is_evacuated && entry.has_failed_to_start)) || seen.state == InstanceState::Running
@@ -79,25 +73,16 @@ fn trouble_on_running_member(
     // No member lists the restart from one that has left the cluster.
     if let Some(key) = awaited_restart(recovery, entry.id) {
         let old = &key.member;
-        let sentence = format!(
-            "It was moved from {old}, which has left the cluster. Make sure that {old} is off, then start it."
-        );
-        return supervisor.member(old).status().is_none().then_some((sentence, true));
+        return supervisor.member(old).status().is_none().then(|| (State::OldServerLeft(old.clone()), true));
     }
     let waited = now.since(entry.interrupted_since?.max(view.returned_at().unwrap_or_default()));
-    let remedy = "Start it, or set its boot.autostart to false.";
     if entry.has_failed_to_start {
-        let sentence = format!(
-            "It ran before, and has failed to start or was stopped unnoticed. Check its log. {remedy}"
-        );
-        return Some((sentence, Wait::Instance.is_over(waited)));
+        return Some((State::FailedToStart, Wait::Instance.is_over(waited)));
     }
     // A shutdown stops the instances long before its member falls silent.
     let is_shutting_down = view.row().is_some_and(|row| row.shutdown_lock.is_some());
     let wait = if is_shutting_down { Wait::PlannedBoot } else { Wait::Autostart };
-    let sentence =
-        format!("It was interrupted by a shutdown, a failure or a move, and has not started since. {remedy}");
-    wait.is_over(waited.saturating_sub(autostart_time)).then_some((sentence, true))
+    wait.is_over(waited.saturating_sub(autostart_time)).then_some((State::Interrupted, true))
 }
 
 /// Returns a restart that is to start the instance, and has neither done so nor been settled.

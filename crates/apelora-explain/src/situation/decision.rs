@@ -5,18 +5,14 @@ use apelora_fencing::decide::Action;
 use apelora_fencing::guard::{Finding, Guard};
 use apelora_fencing::reason::ReasonKind;
 use apelora_fencing::stored_rows::RecordStatus;
-use apelora_status::condition::persistent_reason_text;
-use apelora_status::document::GuardStatus;
-use apelora_status::text::{Describe as _, ReasonText as _};
 
-use super::Situation;
+use super::{Situation, is_persistent};
 
 impl Situation<'_> {
-    /// Says why the member is, or is not, being fenced.
+    /// Why the member is not powered off although the guards allow that.
     ///
-    /// While a BMC keeps failing, the guards alternate between a pause and an attempt. The sentence names the
-    /// failure throughout.
-    pub fn decision(&self) -> String {
+    /// While a BMC keeps failing, the guards alternate between a pause and an attempt. This names the failure throughout.
+    pub fn failure(&self) -> Option<ReasonCode> {
         let is_part_of_retry = |finding: &Finding| {
             finding.guard == Guard::BmcPause || finding.refusal == Some(ReasonCode::AlreadyInProgress)
         };
@@ -24,28 +20,12 @@ impl Situation<'_> {
             self.verdict.findings.iter().all(|finding| finding.holds() || is_part_of_retry(finding));
         let is_bar = self.verdict.action == Action::Bar;
         if self.dry_run && (is_allowed || is_bar) {
-            return ReasonCode::DryRun.sentence().to_owned();
+            return Some(ReasonCode::DryRun);
         }
-        let is_sent = self.power_off == Some(RecordStatus::Sent);
-        match self.failure().filter(|_| is_allowed && !is_bar && !is_sent) {
-            Some(failure) => failure.sentence().to_owned(),
-            None => self.verdict.describe(),
+        if !is_allowed || is_bar || self.power_off == Some(RecordStatus::Sent) {
+            return None;
         }
-    }
-
-    /// The results of the guards, with the member's name in their remedies.
-    pub fn guards(&self) -> Vec<GuardStatus> {
-        let describe = |finding: &Finding| GuardStatus {
-            remedy: finding.refusal.map(|reason| reason.remedy_for(self.facts.name.as_str())),
-            ..finding.into()
-        };
-        self.verdict.findings.iter().map(describe).collect()
-    }
-
-    /// The lasting reason why the latest power-off failed, or else the latest reading of the BMC.
-    fn failure(&self) -> Option<ReasonCode> {
-        let check = self.check.and_then(|check| check.reason);
-        let power_off = self.last_failure.filter(|reason| persistent_reason_text(*reason).is_some());
-        power_off.or(check).filter(|reason| reason.kind() == ReasonKind::Bmc)
+        let failure = self.last_failure.filter(is_persistent).or(self.failed_check());
+        failure.filter(|reason| reason.kind() == ReasonKind::Bmc)
     }
 }

@@ -7,14 +7,14 @@ use apelora_fencing::network_lease::ValveGap;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::{Incarnation, Limits, MemberName, ProofKind};
 
+use apelora_fencing::cluster_view::SignOfLife;
+use apelora_status::instance::{InstanceState, Outlook};
+
 use super::*;
 
 const fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
 }
-
-/// 2026-11-30, 01:57 UTC.
-const NOW: Duration = secs(1_796_003_820);
 
 /// Test fixture: the state of member `s4`, which each test modifies.
 struct MemberCase {
@@ -32,7 +32,6 @@ struct MemberCase {
     obstacle: Option<Obstacle>,
     instances: Vec<InstanceStatus>,
     check: Option<CheckStatus>,
-    lock: Option<PowerLock>,
     dry_run: bool,
 }
 
@@ -81,7 +80,6 @@ impl MemberCase {
             obstacle: None,
             instances: Vec::new(),
             check: None,
-            lock: None,
             dry_run: false,
         }
     }
@@ -105,29 +103,33 @@ impl MemberCase {
         name: &str,
         step: Option<RestartStep>,
         target: Option<&str>,
-        sentence: &str,
+        detail: &str,
     ) -> Self {
         self.instances.push(InstanceStatus {
-            project: "default".to_owned(),
-            name: name.to_owned(),
-            plan: PlanKind::Restart,
-            valve_gap: None,
-            target: target.map(MemberName::from),
             step,
-            sentence: sentence.to_owned(),
-            location: None,
-            activity: None,
-            stays_because: None,
-            is_left_stopped: false,
-            is_exempt: false,
-            waits_because: None,
+            state: step.map_or(InstanceState::Planned, |_| InstanceState::Restart {
+                outlook: if target.is_some() { Outlook::Step } else { Outlook::Detail },
+                attempts: 0,
+                detail: detail.to_owned(),
+            }),
             needs_person: step
                 .is_some_and(|step| step.is_failure() || (step == RestartStep::Planned && target.is_none())),
+            ..InstanceStatus::new("default", name, PlanKind::Restart, target.map(MemberName::from))
         });
         self
     }
 
-    fn condition(&self) -> Condition {
+    fn condition(&self) -> apelora_api::Condition {
+        self.word(&self.facts_of_condition())
+    }
+
+    fn word(&self, condition: &Condition) -> apelora_api::Condition {
+        let worded = apelora_api::Condition::new(&"s4".into(), condition, &self.instances);
+        assert_no_identifiers(&worded.sentence);
+        worded
+    }
+
+    fn facts_of_condition(&self) -> Condition {
         let name = MemberName::from("s4");
         let mut verdict = decide(&self.world, &Limits::PRODUCTION).verdict(&name).cloned().unwrap();
         if self.refusal.is_some() {
@@ -152,20 +154,17 @@ impl MemberCase {
             obstacle: self.obstacle.as_ref(),
             instances: &self.instances,
             check: self.check.as_ref(),
-            lock: self.lock.as_ref(),
+            reboot: None,
             has_storage_lease: false,
             dry_run: self.dry_run,
-            now: NOW,
         };
-        let condition = situation.condition();
-        assert_no_identifiers(&condition.sentence);
-        condition
+        situation.condition()
     }
 }
 
 /// Asserts that `sentence` contains no internal identifiers, except for names of commands and settings.
 fn assert_no_identifiers(sentence: &str) {
-    assert!(!sentence.is_empty() && !sentence.ends_with('.') && !sentence.contains('\n'), "{sentence}");
+    assert!(sentence.ends_with('.') && !sentence.contains("..") && !sentence.contains('\n'), "{sentence}");
     let words = sentence.split('`').step_by(2).flat_map(|text| text.split(' '));
     for word in words.map(|word| word.trim_matches(|c: char| !c.is_alphanumeric())) {
         let is_setting = word.starts_with("APELORA_");
@@ -175,41 +174,34 @@ fn assert_no_identifiers(sentence: &str) {
 }
 
 #[track_caller]
-fn assert_condition(case: &MemberCase, state: MemberState, needs_person: bool, sentence: &str) {
+fn assert_condition(case: &MemberCase, state: &str, needs_person: bool, sentence: &str) {
     let condition = case.condition();
     assert_eq!(
-        (condition.sentence.as_str(), condition.state, condition.needs_person),
+        (condition.sentence.as_str(), condition.code.as_str(), condition.needs_person),
         (sentence, state, needs_person)
     );
 }
 
 #[test]
 fn a_member_that_runs() {
-    use MemberState::{Healthy, Locked, Unprotected};
     let mut case = MemberCase::new("Online");
-    assert_condition(&case, Healthy, false, "healthy");
+    assert_condition(&case, "healthy", false, "online.");
     case.check =
         Some(CheckStatus { age_ms: 0, reason: Some(ReasonCode::BmcUnreachable), detail: String::new() });
-    let unreachable = "online, but if it fails, it cannot be powered off: its BMC is unreachable. On the worker's \
-                       host, `apelora bmc check s4` says more";
-    assert_condition(&case, Unprotected, true, unreachable);
+    let unreachable = "online: it could not be powered off, because its BMC is unreachable. On the worker's host, \
+                       `apelora bmc check s4` says more.";
+    assert_condition(&case, "unprotected", true, unreachable);
     case.world.view.healing = Healing::On;
     assert!(case.condition().sentence.contains("`incus config set cluster.healing_threshold=0`"));
     case.facts().distrusted = true;
-    assert!(case.condition().sentence.ends_with("then `apelora bmc trust s4`"));
+    assert!(case.condition().sentence.ends_with("then `apelora bmc trust s4 --reason TEXT`."));
     case.facts().hardware = HardwareMatch::Different;
-    case.row.hardware = Some("4c4c4544-0051-3610-8057-b7c04f4e4d32".parse().unwrap());
-    let other = "online, but its BMC belongs to another server (its own hardware UUID is \
-                 4c4c4544-0051-3610-8057-b7c04f4e4d32): correct its entry in the BMC map";
-    assert_condition(&case, Unprotected, true, other);
+    let other = case.condition();
+    assert_eq!(other.brief, "online: it could not be powered off, because its BMC belongs to another server");
+    assert!(other.needs_person && other.sentence.contains("Correct this member's entry in the BMC map"));
     assert_eq!(case.condition().reason.as_deref(), Some("hardware_mismatch"));
     case.facts().power_locked = true;
-    assert_condition(
-        &case,
-        Locked,
-        false,
-        "online; Apelora does not power it off: its node has a power lock",
-    );
+    assert_condition(&case, "locked", false, "online and locked: Apelora does not power it off.");
 }
 
 #[test]
@@ -219,7 +211,7 @@ fn an_armed_member_whose_bmc_fails_says_that_its_lease_protects_it() {
         Some(CheckStatus { age_ms: 0, reason: Some(ReasonCode::BmcUnreachable), detail: String::new() });
     let bar = apelora_fencing::network_lease::BarFacts { restarts: true, ..Default::default() };
     let says_so =
-        |case: &MemberCase| case.condition().sentence.ends_with("; only its network lease protects it");
+        |case: &MemberCase| case.condition().sentence.ends_with(" Only its network lease protects it.");
     case.facts().network_lease = Some(bar);
     assert!(!says_so(&case));
     case.facts().network_lease =
@@ -234,7 +226,7 @@ fn nobody_is_told_to_switch_on_a_member_that_is_only_cut_off() {
     for (kind, end) in [(ProofKind::PowerOff, "powered on"), (ProofKind::CutOff, "back")] {
         let mut case = MemberCase::new("Offline").proven(kind).with_instance("db", None, None, "");
         (case.instances[0].plan, case.instances[0].needs_person) = (PlanKind::Stay, true);
-        assert!(case.condition().sentence.ends_with(&format!("db is down until s4 is {end}")));
+        assert!(case.condition().sentence.ends_with(&format!("db is down until s4 is {end}.")));
     }
 }
 
@@ -251,102 +243,80 @@ fn a_leader_that_has_not_asked_the_agents_does_not_call_a_member_unarmed() {
 
 #[test]
 fn a_member_that_is_silent() {
-    use MemberState::{BeingSwitchedOff, NotProvenOff, Silent};
     let mut case = MemberCase::new("Offline");
     case.facts().offline_for = Some(secs(10));
     case.age = secs(2);
     assert_condition(
         &case,
-        Silent,
+        "silent",
         false,
-        "offline for 12 s; it will be fenced by its BMC in 18 s unless it comes back",
+        "offline for 12 s: it will be fenced by its BMC in 18 s unless it comes back.",
     );
     assert!(case.condition().will_be_switched_off);
     case.heartbeat = Some(secs(33));
     assert_condition(
         &case,
-        Silent,
+        "silent",
         false,
-        "offline for 35 s; it will be fenced by its BMC in 18 s unless it comes back",
+        "offline for 35 s: it will be fenced by its BMC in 18 s unless it comes back.",
     );
     case.heartbeat = None;
     case.facts().mapped = false;
-    let unmapped = "offline for 12 s, and it cannot be fenced: the BMC map does not name it";
-    assert_condition(&case, Silent, false, unmapped);
+    let unmapped = "offline for 12 s: it cannot be fenced, because the BMC map does not name it.";
+    assert_condition(&case, "silent", false, unmapped);
     assert!(!case.condition().will_be_switched_off);
 
     let mut case = MemberCase::new("Offline");
-    assert_condition(
-        &case,
-        BeingSwitchedOff,
-        false,
-        "offline for 4 min; it is being fenced (BMC power-off) now",
-    );
+    assert_condition(&case, "being_switched_off", false, "being fenced (BMC power-off).");
     case.power_off = Some(RecordStatus::Intent);
     case.world.open = Some("s4".into());
-    assert_condition(
-        &case,
-        BeingSwitchedOff,
-        false,
-        "offline for 4 min; it is being fenced (BMC power-off) now",
-    );
+    assert_condition(&case, "being_switched_off", false, "being fenced (BMC power-off).");
     // A retry of the power-off must not change the sentence each time.
     case.failed = Some(ReasonCode::BmcUnreachable);
-    let unreachable = "offline and not fenced for 4 min: its BMC is unreachable. Check the server; if it is off: `apelora \
-                       member confirm-off s4`";
-    assert_condition(&case, NotProvenOff, true, unreachable);
-    let Condition { unlabelled, brief, .. } = case.condition();
-    assert_eq!(unlabelled.unwrap().replacen("offline for ", "offline and not fenced for ", 1), unreachable);
-    assert_eq!(brief, "offline for 4 min: its BMC is unreachable. Check the server");
+    let unreachable = "offline and not fenced for 4 min: its BMC is unreachable. Check the server. If it is off: `apelora \
+                       member confirm-off s4`.";
+    assert_condition(&case, "not_proven_off", true, unreachable);
+    assert_eq!(case.condition().brief, "offline and not fenced for 4 min: its BMC is unreachable");
     (case.power_off, case.world.open) = (None, None);
-    assert_condition(&case, NotProvenOff, true, unreachable);
+    assert_condition(&case, "not_proven_off", true, unreachable);
     // The sentence reports why the power-off failed, not merely that one was sent recently.
     case.facts().last_send = Some(secs(60));
     case.failed = Some(ReasonCode::NeverOff);
     assert_eq!(case.condition().reason.as_deref(), Some("never_off"));
     case.power_off = Some(RecordStatus::Sent);
-    let sent = "being fenced (BMC power-off): the power-off was sent, and its BMC does not read Off yet";
-    assert_condition(&case, BeingSwitchedOff, false, sent);
+    let sent = "being fenced (BMC power-off): the power-off was sent, and its BMC does not read Off yet.";
+    assert_condition(&case, "being_switched_off", false, sent);
 
     let mut case = MemberCase::new("Offline");
     case.world.open = Some("s2".into());
     assert_condition(
         &case,
-        Silent,
+        "silent",
         true,
-        "offline for 4 min; another member is being fenced first; that takes too long. Check the server and the worker's log",
+        "offline for 4 min: another member is being fenced first. That takes too long. Check the server and the worker's log.",
     );
     case.dry_run = true;
-    assert_eq!((case.condition().state, case.condition().reason.as_deref()), (NotProvenOff, Some("dry_run")));
+    assert_eq!(
+        (&*case.condition().code, case.condition().reason.as_deref()),
+        ("not_proven_off", Some("dry_run"))
+    );
 }
 
 #[test]
 fn somebody_works_on_it() {
     let mut case = MemberCase::new("Offline");
     case.facts().power_locked = true;
-    let since = NOW.checked_sub(secs(294 * 60)).unwrap();
-    case.lock = Some(PowerLock { set_by: "ada".to_owned(), reason: Some("new disk".to_owned()), since });
-    let locked = "offline for 4 min; Apelora does not power it off: locked by ada for \"new disk\" since 21:03 UTC; \
-                  the lock does not prevent a failover once it is fenced";
-    case = case.with_instance("web", None, Some("s2"), "It would be moved to s2 and started there.");
-    assert_condition(&case, MemberState::Locked, false, locked);
-    assert_eq!(case.condition().brief, "offline for 4 min");
-    let outdated = Condition::outdated(Some(&case.condition()), Some(secs(50)));
-    assert_eq!(
-        outdated.sentence,
-        format!("unknown: no worker has checked it for 50 s; before that: {locked}")
-    );
-    assert_eq!(outdated.brief, "unknown: no worker has checked it for 50 s; before that: offline for 4 min");
+    let locked = "offline and locked for 4 min: Apelora does not power it off. The lock does not prevent a failover once \
+                  it is fenced.";
+    case = case.with_instance("web", None, Some("s2"), "");
+    assert_condition(&case, "locked", false, locked);
     case.facts().offline_for = Some(secs(600));
     assert!(case.condition().needs_person, "its instance has been down for longer than a reboot takes");
     case.instances[0].activity = Some(Activity::Stopped);
     assert!(!case.condition().needs_person, "nothing is down");
-    case.lock =
-        Some(PowerLock { set_by: "ada".to_owned(), reason: None, since: NOW.saturating_sub(secs(172_800)) });
-    assert!(case.condition().sentence.ends_with("locked by ada for 2 days"));
     case.facts().status = Some(ListedStatus::Moved(EvacuationStatus::Evacuated));
-    let evacuated = "evacuated: its instances were moved away or stopped on purpose; Apelora does not power it off: locked by ada for 2 days";
-    assert_condition(&case, MemberState::Evacuated, false, evacuated);
+    let evacuated = "evacuated: its instances were moved away or stopped on purpose.";
+    assert_condition(&case, "evacuated", false, evacuated);
 }
 
 #[test]
@@ -354,13 +324,13 @@ fn it_may_be_booting() {
     let mut case = MemberCase::new("Offline");
     case.facts().boot_left = Some(secs(1_020));
     case.row.boot = Boot::Since(secs(180));
-    let boots = "possibly booting: it was powered on or restarted 3 min ago; it is not powered off for 17 min more (until \
-                 02:14 UTC). If it hangs: `apelora member end-boot s4`";
-    assert_condition(&case, MemberState::Booting, false, boots);
+    let boots = "possibly booting: it was powered on or restarted 3 min ago; it is not powered off for 17 min more. If it \
+                 hangs: `apelora member end-boot s4`.";
+    assert_condition(&case, "booting", false, boots);
     case.row.boot = Boot::Awaited;
     let awaited = case.condition().sentence;
     assert!(
-        awaited.contains("the whole cluster was down") && awaited.ends_with("`apelora member end-boot s4`")
+        awaited.contains("the whole cluster was down") && awaited.ends_with("`apelora member end-boot s4`.")
     );
 }
 
@@ -389,74 +359,62 @@ fn a_power_off_is_named_only_if_one_was_sent() {
 
 #[test]
 fn a_member_that_is_off() {
-    use MemberState::{ProvenOff, RestartingElsewhere};
     let off = || MemberCase::new("Offline").proven(ProofKind::PowerOff);
     assert_condition(
         &off(),
-        ProvenOff,
+        "proven_off",
         false,
-        "fenced (BMC power-off) 40 s ago, no instance needs a failover",
+        "fenced (BMC power-off) 40 s ago, no instance needs a failover.",
     );
     let both = || {
-        off().with_instance("web", Some(RestartStep::Done), Some("s1"), "It runs on s1.").with_instance(
+        off().with_instance("web", Some(RestartStep::Done), Some("s1"), "runs on s1").with_instance(
             "db",
             Some(RestartStep::Done),
             Some("s2"),
-            "It runs on s2.",
+            "runs on s2",
         )
     };
     assert_condition(
         &both(),
-        ProvenOff,
+        "proven_off",
         false,
-        "fenced (BMC power-off) 40 s ago, its 2 instances run on other servers",
+        "fenced (BMC power-off) 40 s ago, its 2 instances run on other servers.",
     );
     let no_room = "No other member has enough free memory for it.";
-    let mut big =
-        both().with_instance("big3", Some(RestartStep::Planned), None, &format!("It waits. {no_room}"));
-    big.instances[2].waits_because = Some(no_room.to_owned());
-    let waits = "fenced (BMC power-off) 40 s ago, 2 of 3 instances run on other servers, big3 waits: no other member has enough free \
-                 memory for it";
-    assert_condition(&big, RestartingElsewhere, true, waits);
-    let more = both().with_instance(
-        "mail",
-        Some(RestartStep::Starting),
-        Some("s1"),
-        "It is on s1 and is being started.",
-    );
-    let on_the_way = "fenced (BMC power-off) 40 s ago, 2 of 3 instances run on other servers";
-    assert_condition(&more, RestartingElsewhere, false, on_the_way);
-    let given_up = both().with_instance(
-        "mail",
-        Some(RestartStep::GaveUp),
-        Some("s1"),
-        "Given up: it was started 3 times.",
-    );
+    let big = both().with_instance("big3", Some(RestartStep::Planned), None, no_room);
+    let waits = "fenced (BMC power-off) 40 s ago, 2 of 3 instances run on other servers. big3 needs action. It waits. No \
+                 other member has enough free memory for it.";
+    assert_condition(&big, "restarting_elsewhere", true, waits);
+    let more = both().with_instance("mail", Some(RestartStep::Starting), Some("s1"), "");
+    let on_the_way = "fenced (BMC power-off) 40 s ago, 2 of 3 instances run on other servers.";
+    assert_condition(&more, "restarting_elsewhere", false, on_the_way);
+    let given_up =
+        both().with_instance("mail", Some(RestartStep::GaveUp), Some("s1"), "it was started 3 times");
     assert_condition(
         &given_up,
-        ProvenOff,
+        "proven_off",
         true,
-        "fenced (BMC power-off) 40 s ago, 2 of 3 instances run on other servers, mail was given up",
+        "fenced (BMC power-off) 40 s ago, 2 of 3 instances run on other servers. mail needs action. Given up: it was started 3 times.",
     );
     let mut tied = both().with_instance("disk", None, None, "A volume is on a local pool.");
     tied.instances[2].plan = PlanKind::Stay;
     assert_condition(
         &tied,
-        ProvenOff,
+        "proven_off",
         false,
-        "fenced (BMC power-off) 40 s ago, 2 instances run on other servers, 1 more cannot",
+        "fenced (BMC power-off) 40 s ago, 2 instances run on other servers, 1 more cannot.",
     );
 
     let mut waits = more;
     waits.obstacle = Some(Obstacle::StorageLease);
     let lease = "fenced (BMC power-off) 40 s ago, 2 of 3 instances run on other servers, one waits: its storage lease is not released \
-                 yet";
-    assert_condition(&waits, ProvenOff, false, lease);
+                 yet.";
+    assert_condition(&waits, "proven_off", false, lease);
     waits.dry_run = true;
     assert!(waits.condition().needs_person);
     // The member is back, but its row is not updated yet.
     waits.facts().status = Some(ListedStatus::Online);
-    assert_condition(&waits, MemberState::Healthy, false, "healthy");
+    assert_condition(&waits, "healthy", false, "online.");
 }
 
 #[test]
@@ -470,7 +428,7 @@ fn every_refusal_and_every_end_of_a_power_off_has_its_sentence() {
             let condition = refused.condition();
             if offline_for > refused.world.fence_after {
                 assert_eq!(condition.needs_person, persistent_reason_text(*reason).is_some(), "{reason}");
-                assert_eq!(condition.state == MemberState::NotProvenOff, condition.needs_person, "{reason}");
+                assert_eq!(condition.code == "not_proven_off", condition.needs_person, "{reason}");
                 sentences.insert(condition.sentence);
             }
         }
@@ -478,7 +436,7 @@ fn every_refusal_and_every_end_of_a_power_off_has_its_sentence() {
         overdue.refusal = Some(*reason);
         let overdue = overdue.condition();
         assert!(
-            overdue.needs_person || overdue.state == MemberState::BeingSwitchedOff,
+            overdue.needs_person || overdue.code == "being_switched_off",
             "{reason}: a wait without an end"
         );
         let mut failed = MemberCase::new("Offline");
@@ -534,25 +492,48 @@ fn every_status_has_its_sentence() {
     }
     let mut case = MemberCase::new("Online");
     case.facts().status = None;
-    assert_eq!(case.condition().state, MemberState::NotAMember);
+    assert_eq!(&*case.condition().code, "not_a_member");
     case.world.view.readable = false;
-    assert_condition(&case, MemberState::Unknown, true, "unknown: the cluster's member list cannot be read");
+    assert_condition(
+        &case,
+        "unknown",
+        true,
+        "in an unknown state: the cluster's member list cannot be read.",
+    );
 }
 
 #[test]
 fn what_is_old_is_not_shown_as_current() {
-    let case = MemberCase::new("Offline").condition();
-    let old = Condition::outdated(Some(&case), Some(secs(240)));
-    let sentence = "unknown: no worker has checked it for 4 min; before that: offline for 4 min; it is being fenced (BMC power-off) now";
-    assert_eq!((old.state, old.sentence.as_str()), (MemberState::Unknown, sentence));
-    for condition in [
-        Condition::outdated(None, None),
-        Condition::outdated(None, Some(secs(60))),
-        Condition::just_confirmed(secs(2)),
-        Condition::removed(),
-    ] {
-        assert_no_identifiers(&condition.sentence);
+    let case = MemberCase::new("Offline");
+    let old = case.word(&Cause::Outdated(Some(secs(240)), Some(case.facts_of_condition().into())).into());
+    let sentence =
+        "in an unknown state: no worker has checked it for 4 min. Before that: being fenced (BMC power-off).";
+    assert_eq!(
+        (old.state, old.sentence.as_str(), old.will_be_switched_off),
+        (ServerState::Unknown, sentence, false)
+    );
+    for cause in [Cause::Outdated(None, None), Cause::Outdated(Some(secs(60)), None), Cause::Removed] {
+        case.word(&cause.into());
     }
+}
+
+#[test]
+fn no_power_off_is_announced_through_an_unreachable_bmc_of_an_armed_member() {
+    let mut case = MemberCase::new("Offline");
+    let bar = apelora_fencing::network_lease::BarFacts {
+        restarts: true,
+        armed_boot: Some(1),
+        ..Default::default()
+    };
+    (case.facts().network_lease, case.facts().offline_for) = (Some(bar), Some(secs(10)));
+    let summary = |case: &MemberCase| case.facts_of_condition().summary().sentence("s4", false);
+    assert_eq!(
+        summary(&case),
+        "s4 is offline: it will be fenced by its BMC or its network lease unless it comes back."
+    );
+    case.check =
+        Some(CheckStatus { age_ms: 0, reason: Some(ReasonCode::BmcUnreachable), detail: String::new() });
+    assert_eq!(summary(&case), "s4 is offline: it will be fenced by its network lease unless it comes back.");
 }
 
 #[test]
@@ -590,7 +571,10 @@ fn no_countdown_through_an_unreachable_bmc() {
         let reason = Some(ReasonCode::BmcUnreachable);
         case.check = Some(CheckStatus { age_ms: 0, reason, detail: String::new() });
         let condition = case.condition();
-        assert!(condition.sentence.ends_with("cannot be fenced: its BMC is unreachable"), "{condition:?}");
+        assert!(
+            condition.sentence.ends_with("cannot be fenced, because its BMC is unreachable."),
+            "{condition:?}"
+        );
         assert!(!condition.will_be_switched_off);
     }
 }
@@ -598,7 +582,6 @@ fn no_countdown_through_an_unreachable_bmc() {
 #[test]
 fn locked_member_may_be_booting_only_within_its_boot_time() {
     let mut case = MemberCase::new("Offline");
-    case.lock = Some(PowerLock { set_by: "ada".to_owned(), reason: None, since: NOW });
     case.facts().power_locked = true;
     assert!(!case.condition().may_be_booting);
     case.facts().boot_left = Some(secs(1_020));

@@ -5,12 +5,11 @@ use std::time::Duration;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::decide::Action;
 use apelora_fencing::stored_rows::Boot;
-use apelora_fencing::wait::{FLAPPING_FAILURES, FLAPPING_TIME, Wait};
-use apelora_status::document::{InstanceStatus, PlanKind};
-use apelora_status::foreign_text::shell_quote;
-use apelora_status::time::format_duration;
+use apelora_fencing::wait::{FLAPPING_FAILURES, Wait};
+use apelora_status::condition::{Condition, Failover, Remark, ServerState};
+use apelora_status::instance::{InstanceStatus, PlanKind};
 
-use super::{Condition, MemberState, Situation};
+use super::Situation;
 
 /// How long after a proof a person has been called for the instances that cannot move.
 const TIME_TO_CALL: Duration = Duration::from_secs(30);
@@ -23,7 +22,7 @@ impl Situation<'_> {
     }
 
     /// Whether the member keeps failing and coming back, and nobody works on it.
-    pub fn is_flapping(&self) -> bool {
+    fn is_flapping(&self) -> bool {
         self.absence.recent_failures >= FLAPPING_FAILURES
             && !self.facts.power_locked
             && self.facts.proof.is_none()
@@ -33,52 +32,25 @@ impl Situation<'_> {
 
     /// Asks for a person if the member has waited too long, or too often.
     pub(super) fn with_end_of_wait(&self, condition: Condition) -> Condition {
-        let name = &self.facts.name;
         if self.is_flapping() {
-            let (failures, time) = (self.absence.recent_failures, format_duration(FLAPPING_TIME));
-            let condition = match condition.state {
-                MemberState::Healthy => Condition::new(MemberState::Healthy, "online".to_owned()),
-                _ => condition,
-            };
-            let clause = format!(
-                "it has failed {failures} times in {time}. Check its network and its power. To take it out of service \
-                 once it is Online: `apelora member work start {} --evacuate --reason flapping`",
-                shell_quote(name)
-            );
-            return condition.with_clause(&clause).with_needs_person(true);
+            return condition.with(Remark::Flapping(self.absence.recent_failures)).with_needs_person(true);
         }
-        let wait = self.wait(condition.state).filter(|_| !condition.needs_person);
-        match wait.filter(|(wait, time)| wait.is_over(*time)) {
-            None => condition,
-            Some((Wait::Proof, _)) => {
-                let clause = match condition.state {
-                    _ if self.is_evacuated() => "that takes too long. Check the server",
-                    MemberState::Silent if self.facts.late_left().is_some() => {
-                        "it gets more time: a grace period after a new boot, or two minutes if the whole network may \
-                         have failed. Check the server, its cable and its switch"
-                    }
-                    MemberState::Silent
-                        if condition.reason.is_none()
-                            && self.facts.offline_for < Some(self.world.fence_after) =>
-                    {
-                        "the grace period has begun again, as it does whenever the member list fails or a leader \
-                         changes. Check the other servers and the worker's log"
-                    }
-                    MemberState::Silent
-                        if condition.reason.is_none() && !self.absence.booting_for.is_zero() =>
-                    {
-                        "the wait for its boot has ended. Check the server"
-                    }
-                    _ => "that takes too long. Check the server and the worker's log",
-                };
-                condition.with_clause(clause).with_needs_person(true)
+        let wait =
+            self.wait(&condition).filter(|(wait, time)| !condition.needs_person && wait.is_over(*time));
+        let Some((wait, _)) = wait else { return condition };
+        let is_offline = condition.state() == ServerState::Offline;
+        let is_unexplained = is_offline && condition.reason().is_none();
+        let remark = match wait {
+            Wait::Proof if is_offline && self.facts.late_left().is_some() => Remark::MoreTime,
+            Wait::Proof if is_unexplained && self.facts.offline_for < Some(self.world.fence_after) => {
+                Remark::GraceRestarted
             }
-            Some((Wait::Restart, _)) => {
-                condition.with_clause("that takes too long. Check the worker's log").with_needs_person(true)
-            }
-            // These sentences have their remedy already.
-            Some(_) => condition.with_needs_person(true),
-        }
+            Wait::Proof if is_unexplained && !self.absence.booting_for.is_zero() => Remark::BootTimeEnded,
+            Wait::Proof | Wait::Restart => Remark::Overdue,
+            // These causes have their remedy already.
+            _ => return condition.with_needs_person(true),
+        };
+        condition.with(remark).with_needs_person(true)
     }
 
     const fn is_evacuated(&self) -> bool {
@@ -99,52 +71,46 @@ impl Situation<'_> {
             && !self.dry_run
             && self.row.is_some_and(|row| row.boot == Boot::Awaited)
             && self.absence.reads_on_for.is_none()
-            && self.check.is_none_or(|check| check.reason.is_none())
+            && self.failed_check().is_none()
     }
 
-    /// Returns what a member in `state` waits for, and for how long it has.
-    fn wait(&self, state: MemberState) -> Option<(Wait, Duration)> {
+    /// Returns what a member in `condition` waits for, and for how long it has.
+    fn wait(&self, condition: &Condition) -> Option<(Wait, Duration)> {
         let (silent_for, has_waiting) = (self.silent_for(), self.has_waiting_instances());
         let unplanned_for = silent_for.min(self.absence.unlocked_for.unwrap_or(Duration::MAX));
-        match state {
+        match condition.state() {
             // An evacuated server may be off on purpose.
-            MemberState::Silent if self.is_evacuated() => {
+            ServerState::Unreachable => {
                 self.facts.silent_for.filter(|_| has_waiting).map(|time| (Wait::Proof, time))
             }
-            MemberState::Silent => Some((Wait::Proof, unplanned_for.saturating_sub(self.world.fence_after))),
+            ServerState::Offline => Some((Wait::Proof, unplanned_for.saturating_sub(self.world.fence_after))),
             // A power-off has time limits of its own, so only this leader's attempts count.
-            MemberState::BeingSwitchedOff if self.absence.booting_for.is_zero() => Some((
+            ServerState::BeingFenced if self.absence.booting_for.is_zero() => Some((
                 Wait::Proof,
                 unplanned_for.min(self.absence.watched_for).saturating_sub(self.world.fence_after),
             )),
             // The readings that fence it began only with this leader, for example after a site outage.
-            MemberState::Booting if has_waiting && !self.is_repaired() && self.may_stay_off() => {
+            ServerState::Booting if has_waiting && !self.is_repaired() && self.may_stay_off() => {
                 Some((Wait::Boot, unplanned_for.min(self.absence.watched_for)))
             }
-            MemberState::Booting | MemberState::BeingSwitchedOff if has_waiting && !self.is_repaired() => {
+            ServerState::Booting | ServerState::BeingFenced if has_waiting && !self.is_repaired() => {
                 Some((Wait::Boot, unplanned_for))
             }
-            MemberState::Booting => {
+            ServerState::Booting => {
                 let age = match self.row.map(|row| row.boot) {
                     Some(Boot::Since(age) | Boot::Paused(age)) => age,
                     _ => Duration::ZERO,
                 };
                 Some((Wait::PlannedBoot, age.max(self.absence.booting_for)))
             }
-            MemberState::Locked => (has_waiting && self.facts.status == Some(ListedStatus::Offline))
-                .then(|| (Wait::PlannedBoot, self.shutdown_age().unwrap_or(silent_for))),
-            MemberState::ProvenOff => {
-                self.blocked_for.filter(|_| self.has_open_restarts()).map(|time| (Wait::Restart, time))
+            ServerState::OfflineLocked => {
+                has_waiting.then(|| (Wait::PlannedBoot, self.shutdown_age().unwrap_or(silent_for)))
             }
-            // These need a person at once, wait for nothing, or leave the wait to each restart.
-            MemberState::BeingSwitchedOff
-            | MemberState::RestartingElsewhere
-            | MemberState::NotProvenOff
-            | MemberState::Unprotected
-            | MemberState::Evacuated
-            | MemberState::Unknown
-            | MemberState::NotAMember
-            | MemberState::Healthy => None,
+            ServerState::Fenced if matches!(condition.fenced()?.failover, Failover::Blocked(_)) => {
+                self.blocked_for.map(|time| (Wait::Restart, time))
+            }
+            // The others need a person at once, wait for nothing, or leave the wait to each restart.
+            _ => None,
         }
     }
 }

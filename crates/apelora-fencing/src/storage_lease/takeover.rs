@@ -7,7 +7,7 @@ use crate::ids::MemberName;
 use crate::time::BootTime;
 
 /// Why a sanlock daemon cannot declare a host dead.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum TakeoverLimit {
     /// The daemon lacks the command.
     OldDaemon,

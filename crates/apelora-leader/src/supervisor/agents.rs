@@ -143,7 +143,11 @@ impl Supervisor {
             if let Some(tracked) = self.tracker.members.get_mut(&MemberName::from(name)) {
                 let since = tracked.agent_silent_since.unwrap_or(began);
                 tracked.agent_silent_since = report.is_none().then_some(since);
-                tracked.last_valve = report.map(|report| report.valve).or(tracked.last_valve);
+                if let Some(report) = report
+                    && tracked.last_valve.is_none_or(|(valve, _)| valve != report.valve)
+                {
+                    tracked.last_valve = Some((report.valve, began));
+                }
             }
         }
     }

@@ -163,8 +163,8 @@ impl MemberView<'_> {
         self.tracked()?.agent_silent_since
     }
 
-    /// The valve in its lease agent's latest report, however old that is.
-    pub fn last_valve(self) -> Option<Valve> {
+    /// The valve in its lease agent's latest report, however old that is, and since when it has reported that.
+    pub fn last_valve(self) -> Option<(Valve, BootTime)> {
         self.tracked()?.last_valve
     }
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 fn with(code: &str, level: Level) -> Status {
-    status(MemberState::Healthy, &[finding(code, level, true, &["s3"])], &[])
+    status("healthy", &[finding(code, level, true, &["s3"])], &[])
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn closed_valves_do_not_wait_for_the_cluster_that_they_silence() {
         finding("cluster_unreadable", Level::Down, false, &[]),
     ];
     let mut rig = Rig::new();
-    rig.play(&status(MemberState::Unknown, &findings, &[]), 10);
+    rig.play(&status("unknown", &findings, &[]), 10);
     let [content] = rig.contents("pager")[..] else { panic!("{:?}", rig.sent) };
     assert_eq!(content.title, "Action required: s1 and s2");
 }

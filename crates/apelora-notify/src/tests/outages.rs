@@ -53,8 +53,7 @@ fn valves_that_open_with_the_repair_cause_no_second_call() {
 #[test]
 fn an_outage_of_the_database_is_told_once_and_its_old_reports_call_nobody() {
     let lacking = finding("agent_silent", Level::AtRisk, true, &[]);
-    let (before, mut after) =
-        (status(MemberState::Healthy, std::slice::from_ref(&lacking), &[]), no_leader());
+    let (before, mut after) = (status("healthy", std::slice::from_ref(&lacking), &[]), no_leader());
     after.findings.push(lacking);
     let mut rig = Rig::new();
     rig.play(&before, 5);

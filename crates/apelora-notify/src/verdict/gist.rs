@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use apelora_api::{Finding, FindingCode as Code, Level, Status};
-use apelora_status::condition::MemberState;
+use apelora_api::{Finding, FindingCode as Code, Level, ServerState, ServerStatus, Status};
 use serde::{Deserialize, Serialize};
 
 /// Whether a finding with this code replaces all findings about members.
@@ -64,20 +63,21 @@ impl Concern {
 
     /// Whether it calls a person to a member that is off or silent.
     pub(super) fn is_call_to_failed_member(&self) -> bool {
-        use MemberState as S;
-        // The code of a finding about a failed member is the member's state.
-        let is_failed = matches!(
-            MemberState::from_name(&self.code),
-            S::NotProvenOff
-                | S::ProvenOff
-                | S::RestartingElsewhere
-                | S::BeingSwitchedOff
-                | S::Silent
-                | S::Booting
-                | S::Locked
-        );
-        self.urgency == Urgency::Urgent
-            && (is_failed || matches!(self.code.parse(), Ok(Code::LockedAndSilent | Code::Flapping)))
+        use Code::{
+            BeingSwitchedOff, Booting, Flapping, LockedAndSilent, NotProvenOff, ProvenOff,
+            RestartingElsewhere, Silent,
+        };
+        let codes = [
+            NotProvenOff,
+            ProvenOff,
+            RestartingElsewhere,
+            BeingSwitchedOff,
+            Silent,
+            Booting,
+            LockedAndSilent,
+            Flapping,
+        ];
+        self.urgency == Urgency::Urgent && codes.iter().any(|code| self.code == *code)
     }
 
     /// Whether instances may run twice.
@@ -128,18 +128,16 @@ impl Gist {
             let members = finding.members.iter().cloned().chain(cluster);
             concerns.extend(members.map(|member| Concern { member, urgency, code: code.to_owned() }));
         }
-        let members_in = |states: &[MemberState]| -> BTreeSet<String> {
-            let servers = status.servers.iter().filter(|server| states.contains(&server.state));
+        // A stalled recovery has not ended, and no summary is about to come.
+        let members_in = |is_meant: fn(&ServerStatus) -> bool| -> BTreeSet<String> {
+            let servers = status.servers.iter().filter(|server| is_meant(server) && !server.stalled);
             servers.map(|server| server.name.clone()).collect()
         };
-        // A stalled recovery has not ended, and no summary is about to come.
-        let stalled: BTreeSet<String> =
-            status.servers.iter().filter(|server| server.stalled).map(|server| server.name.clone()).collect();
         let mut recovering =
-            &members_in(&[MemberState::BeingSwitchedOff, MemberState::RestartingElsewhere]) - &stalled;
+            members_in(|server| server.state == ServerState::BeingFenced || server.failing_over);
         let handled = concerns.iter().filter(|concern| concern.urgency == Urgency::Handled);
         recovering.extend(handled.map(|concern| concern.member.clone()));
-        let off = &(&members_in(&[MemberState::ProvenOff]) - &recovering) - &stalled;
+        let off = &members_in(|server| server.state == ServerState::Fenced) - &recovering;
         let work = status.findings.iter().filter(|finding| finding.code == Code::PlannedWork);
         let planned = work.flat_map(|finding| finding.members.iter().cloned()).collect();
         Self { concerns, down: status.down.iter().cloned().collect(), recovering, off, planned }
@@ -158,7 +156,7 @@ impl Gist {
         // While nobody watches, a member stays off. Otherwise the next leader would cause a second summary.
         let is_unknown = |name: &&String| {
             missing_view.is_some()
-                || status.server(name).is_some_and(|server| server.state == MemberState::Unknown)
+                || status.server(name).is_some_and(|server| server.state == ServerState::Unknown)
         };
         self.off.extend(announced.off.iter().filter(is_unknown).cloned());
 

@@ -63,12 +63,13 @@ pub(super) fn describe(
     for (finding, _) in findings.iter().take(FINDINGS_MAX) {
         let Advice { text, command, .. } = finding.instructions();
         // The headline may consist of the most urgent finding.
-        let line = text.strip_prefix(&status.headline).unwrap_or(&text).trim();
-        if !status.headline.contains(line) {
-            lines.push(line.to_owned());
+        if !status.headline.contains(&text) {
+            lines.push(text);
         }
-        // A text that ends with a colon needs its command, even if an earlier finding has the same.
-        if let Some(command) = command.filter(|command| text.ends_with(':') || !commands.contains(command)) {
+        // Advice leads up to its command, even if an earlier finding has the same.
+        if let Some(command) =
+            command.filter(|command| finding.advice.is_some() || !commands.contains(command))
+        {
             lines.push(format!("`{command}`"));
             commands.push(command);
         }

@@ -58,6 +58,15 @@ pub(crate) fn member(name: &str, state: &str, sentence: &str) -> Member {
         "name": name,
         "condition": {
             "state": state,
+            "shown_state": match state {
+                "healthy" | "unprotected" => "online",
+                "silent" => "offline",
+                "being_switched_off" => "being_fenced",
+                "not_proven_off" => "not_fenced",
+                _ if off => "fenced",
+                same => same,
+            },
+            "failing_over": state == "restarting_elsewhere",
             "needs_person": matches!(state, "not_proven_off" | "unprotected"),
             "will_be_switched_off": matches!(state, "silent" | "being_switched_off"),
             "reason": null,
@@ -153,15 +162,12 @@ pub(crate) fn failed_server() -> MemberDetail {
 /// Builds a verdict on `members`, in which only the healthy ones are protected.
 pub(crate) fn status(members: &[Member], level: &str, headline: &str, findings: &[Value]) -> Status {
     let server = |member: &Member| {
-        let protected = member.condition.state.as_str() == "healthy";
+        let protected = member.condition.code == "healthy";
         json!({
-            "name": member.name, "state": member.condition.state, "protected": protected,
+            "name": member.name, "state": member.condition.code, "protected": protected,
             "why_unprotected": (!protected).then_some("its BMC is not in the map"), "planned_work": member.held,
             "instances": 7, "immovable": [], "health": null, "sentence": "", "left_stopped": [], "stalled": false,
-            "shown_state": match member.condition.state {
-                apelora_status::condition::MemberState::Locked => apelora_api::ServerState::Unknown,
-                state => apelora_api::ServerState::of(state, None, false, None),
-            },
+            "shown_state": member.condition.state,
         })
     };
     from_json(json!({

@@ -3,7 +3,6 @@
 use apelora_api::AuditTrail;
 use apelora_fencing::recovery::RestartStep;
 use apelora_pages::{ServersPage, TimelineSpan, failures, servers};
-use apelora_status::condition::MemberState;
 use serde_json::json;
 
 use crate::samples::{
@@ -64,7 +63,7 @@ fn the_servers_page_tells_a_failure() {
 fn the_steps_of_a_failure_follow_the_shown_state() {
     let page = |change: fn(&mut apelora_api::MemberDetail)| {
         let mut detail = failed_server();
-        detail.member.condition.state = MemberState::ProvenOff;
+        detail.member.condition.failing_over = false;
         change(&mut detail);
         let members = cluster(vec![detail.member.clone()]);
         let status = status(&members.members, "down", "", &[finding("not_proven_off", "down", true, "s3")]);
@@ -83,10 +82,10 @@ fn the_steps_of_a_failure_follow_the_shown_state() {
     let just_back = page(|it| (it.member.fenced, it.member.incarnation) = (false, 4));
     assert_shows(&just_back, &["Its BMC reads Off", "2 of 3 running again"]);
     let not_fenced = page(|it| {
-        it.member.condition.state = MemberState::NotProvenOff;
+        it.member.condition.state = apelora_api::ServerState::NotFenced;
         (it.member.fenced, it.member.online, it.member.status) = (false, false, None);
     });
-    assert_shows(&not_fenced, &["stuck\">Not fenced", "href=\"/ui/servers/s3#confirm\""]);
+    assert_shows(&not_fenced, &["stuck\">Offline and not fenced", "href=\"/ui/servers/s3#confirm\""]);
 }
 
 #[test]

@@ -59,6 +59,7 @@ pub(crate) struct App {
     has_majority: bool,
     refusals: Arc<Repeats<RefusedRequest>>,
     history_turn: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) last_status: crate::cluster::LastStatus,
 }
 
 /// The caller of a request, the negotiated version and the policy rule of the endpoint.
@@ -83,6 +84,7 @@ impl App {
             has_majority: true,
             refusals: Arc::default(),
             history_turn: Arc::default(),
+            last_status: Default::default(),
         }
     }
 

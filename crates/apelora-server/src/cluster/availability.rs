@@ -2,7 +2,7 @@
 
 use apelora_api::{Availability, PERIOD_DAYS};
 use apelora_incidents::{AvailabilityInput, Spans, YEAR_SECS};
-use apelora_status::condition::MemberState;
+use apelora_status::condition::ServerState;
 use apelora_status::document::MemberStatus;
 use apelora_store::OpenOutages;
 use axum::http::HeaderValue;
@@ -101,7 +101,7 @@ async fn read(call: &AllowedRequest) -> Result<Availability, ApiError> {
     each_outage(&call.app, tracker.open, None, year_ago, |outage| outages.add(outage)).await?;
     let snapshot = call.snapshot().await?;
     let listed = snapshot.cluster.report().into_iter().flat_map(|report| &report.members);
-    let is_member = |it: &&MemberStatus| it.condition.state != MemberState::NotAMember;
+    let is_member = |it: &&MemberStatus| it.condition.state() != ServerState::NotAMember;
     let members: Vec<_> = listed.filter(is_member).map(|status| status.member.as_str()).collect();
     let inventory = store.inventory().await.map_err(store_error)?;
     let instances: Vec<_> = inventory.iter().map(|it| (&*it.instance.project, &*it.instance.name)).collect();

@@ -16,7 +16,6 @@ use apelora_fencing::proof_kind::ProofKind;
 use apelora_maintenance::{Authority, NodeFacts, Scope};
 use apelora_status::text::ReasonText as _;
 use apelora_store::{MemberFlag, OffConfirmation, OperatorWriteError};
-use apelora_verdict::condition;
 use axum::extract::Path;
 use http::StatusCode;
 use serde_json::{Map, Value};
@@ -100,14 +99,16 @@ fn conflict_if_running(
     incarnation: Incarnation,
 ) -> Option<ApiError> {
     let row = &snapshot.stored_member(member)?.row;
-    let evidence = condition::evidence_of_running(&snapshot.cluster, member)
+    let evidence = snapshot
+        .cluster
+        .evidence_of_running(member)
         .filter(|_| !row.online && row.incarnation == incarnation)?;
-    let current = condition::for_member(&snapshot.cluster, member);
+    let current = snapshot.cluster.describe(member);
     let hint = if current.will_be_switched_off { " No confirmation is needed." } else { "" };
     let warning = format!(
         "Member {member} is not confirmed off: {evidence}. {member}: {}.{hint} If it runs, its instances would run \
          twice and destroy their data. Check the server. Only if you see that it is off",
-        current.sentence,
+        current.brief,
     );
     let command = format!("apelora member confirm-off {member} --although-it-reads-on");
     let code = ReasonCode::ReadsOn.as_str();

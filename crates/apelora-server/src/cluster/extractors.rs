@@ -65,9 +65,9 @@ impl FromRequestParts<Arc<App>> for AllowedRequest {
             error!(path = parts.uri.path(), "the route has no policy check");
             return Err(ApiError::internal());
         };
-        let last_known = if parts.method.is_safe() { app.last_known().await } else { None };
-        let app = last_known.map_or_else(|| Arc::clone(app), Arc::new);
-        Ok(Self { app, access, authenticated, snapshot: parts.extensions.get().cloned().unwrap_or_default() })
+        let snapshot: SharedSnapshot = parts.extensions.get().cloned().unwrap_or_default();
+        let app = if parts.method.is_safe() { snapshot.reader(app).await } else { Arc::clone(app) };
+        Ok(Self { app, access, authenticated, snapshot })
     }
 }
 

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use apelora_api::{
-    BmcMapStatus, Check, Explanation, GuardOutcome, Instance, InstanceCounts, MapEntry, Member, MemberDetail,
+    Check, Explanation, GuardOutcome, Instance, InstanceCounts, MapEntry, Member, MemberDetail,
     MemberVerdict, Members, OpenFenceRecord, PowerLock, Proof, Reason, Recovery, ReportedPower, StoredProof,
 };
 use apelora_fencing::ids::MemberName;
 use apelora_maintenance::json::format_iso;
-use apelora_status::document::{MemberStatus, PlanKind};
+use apelora_status::document::MemberStatus;
+use apelora_status::instance::PlanKind;
 use apelora_status::text::Describe as _;
 use apelora_store::{EntryWithNode, ProofDetails, ProofQuery, RecordQuery, StoredInstance, StoredRecovery};
-use apelora_verdict::{condition, secs};
+use apelora_verdict::secs;
 use axum::extract::Path;
 use serde_json::Value;
 
@@ -37,7 +38,7 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Json<Members>, ApiError
     let snapshot = call.snapshot().await?;
     Ok(Json(Members {
         leader: snapshot.cluster.leader(),
-        map: snapshot.cluster.report().map(|report| BmcMapStatus::from(&report.map)),
+        map: snapshot.cluster.map(),
         members: all(snapshot),
     }))
 }
@@ -58,11 +59,10 @@ impl App {
             (&lease.clause, lease.valve, lease.is_released, &lease.unheard).hash(&mut hasher);
         }
         for name in snapshot.cluster.member_names() {
-            let condition = condition::for_member(&snapshot.cluster, name);
-            (condition.state.as_str(), condition.sentence, snapshot.cluster.cluster_status(name))
+            (snapshot.cluster.describe(name).sentence, snapshot.cluster.cluster_status(name))
                 .hash(&mut hasher);
             for instance in snapshot.cluster.verdict(name).iter().flat_map(|verdict| &verdict.instances) {
-                (&instance.name, &instance.sentence).hash(&mut hasher);
+                (&instance.name, instance.sentence()).hash(&mut hasher);
             }
             name.as_str().hash(&mut hasher);
         }
@@ -103,7 +103,7 @@ pub(super) async fn explain(
     Ok(Json(Explanation {
         leader: snapshot.cluster.leader(),
         member: name.to_string(),
-        condition: condition::for_member(&snapshot.cluster, &name).into(),
+        condition: snapshot.cluster.describe(&name),
         judged: last_verdict(snapshot, &name),
         guards: guards(snapshot, &name),
         network_lease: snapshot.cluster.network_lease(&name),
@@ -148,7 +148,7 @@ fn member(snapshot: &ClusterSnapshot, name: &MemberName) -> Member {
     let row = stored.map(|stored| stored.row.clone()).unwrap_or_default();
     Member {
         name: name.to_string(),
-        condition: condition::for_member(&snapshot.cluster, name).into(),
+        condition: snapshot.cluster.describe(name),
         status: snapshot.cluster.cluster_status(name).filter(|_| snapshot.cluster.is_current()),
         action: verdict.filter(|_| snapshot.cluster.is_current()).map(|verdict| verdict.action),
         last_judged: last_verdict(snapshot, name),
@@ -238,7 +238,7 @@ fn counts(verdict: Option<&MemberStatus>) -> InstanceCounts {
 fn last_verdict(snapshot: &ClusterSnapshot, name: &MemberName) -> Option<MemberVerdict> {
     let verdict = snapshot.cluster.verdict(name)?;
     let mut reasons = Vec::new();
-    for reason in verdict.guards.iter().filter_map(|guard| guard.reason) {
+    for reason in verdict.guards.iter().filter_map(|guard| guard.refusal) {
         if !reasons.contains(&reason) {
             reasons.push(reason);
         }
@@ -247,7 +247,7 @@ fn last_verdict(snapshot: &ClusterSnapshot, name: &MemberName) -> Option<MemberV
         age_secs: secs(snapshot.cluster.pass_age()?),
         status: snapshot.cluster.cluster_status(name),
         action: verdict.action,
-        sentence: verdict.sentence.clone(),
+        sentence: verdict.decision(),
         reasons,
     })
 }
@@ -257,7 +257,7 @@ fn guards(snapshot: &ClusterSnapshot, name: &MemberName) -> Vec<GuardOutcome> {
         .cluster
         .verdict(name)
         .iter()
-        .flat_map(|verdict| verdict.guards.iter().map(GuardOutcome::from))
+        .flat_map(|verdict| verdict.guards.iter().map(|guard| GuardOutcome::new(name.as_str(), guard)))
         .collect()
 }
 
@@ -345,7 +345,7 @@ fn instances(
             target: item.target.as_ref().map(ToString::to_string),
             sentence: match outlooks.get(&(&item.project, &item.name)) {
                 Some(&outlook) if item.step.is_none() => outlook.to_owned(),
-                _ => item.sentence.clone(),
+                _ => item.sentence(),
             },
             recovery: None,
         })

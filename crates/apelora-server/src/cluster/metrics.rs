@@ -6,8 +6,7 @@ use std::sync::atomic::AtomicU64;
 
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::{MemberName, ReasonCode};
-use apelora_status::condition::MemberState;
-use apelora_verdict::condition;
+use apelora_status::condition::ServerState;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -53,27 +52,26 @@ const MEMBER_GAUGES: [MemberGauge; 9] = [
         name: "cluster_members_restarts_wait",
         help: "Members that are fenced and whose instances do not restart until an operator acts",
         matches: |snapshot, name| {
-            snapshot.cluster.is_current()
-                && condition::restarts_need_operator(&condition::for_member(&snapshot.cluster, name))
+            let condition = snapshot.cluster.condition(name);
+            snapshot.cluster.is_current() && condition.fenced().is_some() && condition.needs_person
         },
     },
     MemberGauge {
         name: "cluster_members_still_running",
         help: "Members that are Offline but still run, and are left on for a limited time",
         matches: |snapshot, name| {
-            let reason = condition::for_member(&snapshot.cluster, name).reason;
-            reason.as_deref() == Some(ReasonCode::StillRuns.as_str())
+            snapshot.cluster.condition(name).reason_code() == Some(ReasonCode::StillRuns)
         },
     },
     MemberGauge {
         name: "cluster_members_boot_awaited",
         help: "Members that may be booting and whose instances are down meanwhile",
         matches: |snapshot, name| {
-            let condition = condition::for_member(&snapshot.cluster, name);
+            let condition = snapshot.cluster.condition(name);
             let is_rebooting = snapshot.stored_member(name).is_some_and(|stored| {
                 stored.row.shutdown_lock.is_some() && !stored.row.online && !stored.row.is_proven_off()
             });
-            (condition.state == MemberState::Booting || is_rebooting) && condition.needs_person
+            (condition.state() == ServerState::Booting || is_rebooting) && condition.needs_person
         },
     },
 ];
@@ -93,10 +91,11 @@ fn is_unproven(snapshot: &ClusterSnapshot, name: &MemberName) -> bool {
 }
 
 fn has_hardware_mismatch(snapshot: &ClusterSnapshot, name: &MemberName) -> bool {
-    let mut guards = snapshot.cluster.verdict(name).into_iter().flat_map(|verdict| &verdict.guards);
-    let mismatch = ReasonCode::HardwareMismatch;
     snapshot.cluster.is_current()
-        && guards.any(|guard| guard.reason.as_ref().is_some_and(|reason| *reason == mismatch))
+        && snapshot
+            .cluster
+            .verdict(name)
+            .is_some_and(|status| status.is_refused(ReasonCode::HardwareMismatch))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]

@@ -30,3 +30,4 @@ pub(crate) use maintenance::list_for_page;
 pub(crate) use metrics::ClusterGauges;
 pub(crate) use routes::routes;
 pub(crate) use snapshot::{ClusterSnapshot, SharedSnapshot};
+pub(crate) use status::LastStatus;

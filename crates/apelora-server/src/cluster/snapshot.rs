@@ -5,12 +5,14 @@ use std::sync::{Arc, OnceLock};
 
 use apelora_api::{HoldSummary, Status};
 use apelora_fencing::ids::MemberName;
+use apelora_status::leader_rows::PublishedDocument;
 use apelora_status::upkeep::Upkeep;
-use apelora_store::{EntryWithNode, FenceRecord, MemberDetails, MemberNode, RecordQuery, StoredTarget};
+use apelora_store::{ClusterRows, EntryWithNode, FenceRecord, MemberDetails, MemberNode, StoredTarget};
 use apelora_verdict::{Snapshot, StoredCluster};
 use time::PrimitiveDateTime;
 use tokio::sync::OnceCell;
 
+use super::LastStatus;
 use crate::app::{App, store_error};
 use crate::error::ApiError;
 
@@ -30,37 +32,49 @@ pub(crate) struct ClusterSnapshot {
     holds: Option<HoldSummary>,
     /// The backups and certificates of this server's host.
     pub(super) upkeep: Upkeep,
-    pub(super) status: OnceLock<Status>,
+    /// The leader's status document, whose address identifies it.
+    pub(super) document: Option<Arc<PublishedDocument>>,
+    pub(super) status: OnceLock<Arc<Status>>,
+    pub(super) last_status: LastStatus,
 }
 
 /// The snapshot of one request, which is read when it is first needed. A page passes it on to its calls of the API.
 #[derive(Clone, Default)]
-pub(crate) struct SharedSnapshot(Arc<OnceCell<ClusterSnapshot>>);
+pub(crate) struct SharedSnapshot {
+    snapshot: Arc<OnceCell<ClusterSnapshot>>,
+    reader: Arc<OnceCell<Arc<App>>>,
+}
 
 impl SharedSnapshot {
     pub(crate) async fn get(&self, app: &App) -> Result<&ClusterSnapshot, ApiError> {
-        self.0.get_or_try_init(|| app.snapshot()).await
+        self.snapshot.get_or_try_init(|| app.snapshot()).await
+    }
+
+    /// Returns `app`, or one with the last known data if the database has lost quorum. A request checks that once.
+    pub(crate) async fn reader(&self, app: &Arc<App>) -> Arc<App> {
+        let choose = async || app.last_known().await.map_or_else(|| Arc::clone(app), Arc::new);
+        Arc::clone(self.reader.get_or_init(choose).await)
     }
 }
 
 impl App {
-    /// Reads a snapshot. Its parts are read one after another, so they may come from consecutive passes of
-    /// the leader.
+    /// Reads a snapshot.
     ///
     /// # Errors
     /// Fails only on a database error.
     pub(crate) async fn snapshot(&self) -> Result<ClusterSnapshot, ApiError> {
         let store = self.store();
-        let row = store.leader_status().await.map_err(store_error)?;
-        let outages = store.open_outages().await.map_err(store_error)?.tracker;
-        let lease = store.lease().await.map_err(store_error)?;
-        let open = RecordQuery { open: true, limit: 1, ..RecordQuery::default() };
-        let open = store.fence_records(&open).await.map_err(store_error)?.pop();
-        let stored = store.stored_members().await.map_err(store_error)?;
-        let nodes = store.member_nodes().await.map_err(store_error)?;
-        let workers = store.worker_reports().await.map_err(store_error)?;
-        let targets = store.targets().await.map_err(store_error)?;
-        let shared = store.shared_configuration().await.map_err(store_error)?;
+        let ClusterRows {
+            status: row,
+            outages,
+            lease,
+            open,
+            members: stored,
+            nodes,
+            workers,
+            targets,
+            shared,
+        } = store.cluster_rows().await.map_err(store_error)?;
         let has_end =
             nodes.values().flat_map(|node| &node.power_locks).any(|lock| lock.entry.planned_end().is_some());
         let upkeep = self.upkeep();
@@ -77,8 +91,14 @@ impl App {
         let holds = if has_cluster { None } else { Some(self.hold_summary().await?) };
         let members = stored.iter().map(|item| (item.member.clone(), item.row.clone())).collect();
         Ok(ClusterSnapshot {
+            document: row.as_ref().map(|row| Arc::clone(&row.document)),
+            last_status: self.last_status.clone(),
             cluster: Snapshot::new(StoredCluster {
                 members,
+                confirmed_by: stored
+                    .iter()
+                    .filter_map(|it| Some((it.member.clone(), confirmed_by(it)?)))
+                    .collect(),
                 lease,
                 status: row,
                 workers,
@@ -112,6 +132,14 @@ impl App {
     }
 }
 
+/// Returns the user whose manual confirmation is the member's latest proof.
+fn confirmed_by(member: &MemberDetails) -> Option<String> {
+    let proof = member.proof.as_ref().filter(|proof| proof.kind.rules().is_persons_word)?;
+    let evidence: serde_json::Value = serde_json::from_str(&proof.evidence).ok()?;
+    let user = evidence.get("user")?.as_str()?;
+    (user != apelora_api::NOAUTH_USER).then(|| user.to_owned())
+}
+
 impl ClusterSnapshot {
     /// Returns the holds, if the installation has never had a worker or a cluster.
     pub(super) const fn holds_without_cluster(&self) -> Option<&HoldSummary> {
@@ -130,14 +158,6 @@ impl ClusterSnapshot {
 
     pub(super) fn stored_member(&self, member: &MemberName) -> Option<&MemberDetails> {
         self.stored.get(member)
-    }
-
-    /// Returns the user whose manual confirmation is the member's latest proof.
-    pub(super) fn confirmed_by(&self, member: &MemberName) -> Option<String> {
-        let evidence = &self.stored_member(member)?.proof.as_ref()?.evidence;
-        let evidence: serde_json::Value = serde_json::from_str(evidence).ok()?;
-        let user = evidence.get("user")?.as_str()?;
-        (user != apelora_api::NOAUTH_USER).then(|| user.to_owned())
     }
 
     /// Returns what is stored about the member's node, including its power locks.

@@ -1,6 +1,9 @@
 //! Handlers for the verdict on the cluster, the list of all instances, and the capacity.
 
+use std::sync::{Arc, Mutex, PoisonError};
+
 use apelora_api::{Capacity, Instances, Status};
+use apelora_status::leader_rows::PublishedDocument;
 use apelora_verdict::{Facts, Server};
 
 use super::extractors::{AllowedRequest, Json, member_name};
@@ -52,12 +55,43 @@ pub(super) async fn capacity(call: AllowedRequest) -> Result<Json<Capacity>, Api
     Ok(Json(snapshot.judge(|facts| apelora_verdict::capacity(facts, snapshot.status(), reading, &instances))))
 }
 
+/// The latest status, with its whole input. It saves the computation, and no read of the database.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LastStatus(Arc<Mutex<Option<Judged>>>);
+
+#[derive(Debug)]
+struct Judged {
+    document: Arc<PublishedDocument>,
+    fingerprint: String,
+    status: Arc<Status>,
+}
+
+impl LastStatus {
+    /// Returns the status of `facts`, which were taken from `document`.
+    fn get(&self, document: &Arc<PublishedDocument>, facts: &Facts<'_>) -> Arc<Status> {
+        let (fingerprint, lock) =
+            (facts.fingerprint(), || self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        if let Some(last) = &*lock()
+            && Arc::ptr_eq(&last.document, document)
+            && last.fingerprint == fingerprint
+        {
+            return Arc::clone(&last.status);
+        }
+        let status = Arc::new(apelora_verdict::verdict(facts));
+        *lock() = Some(Judged { document: Arc::clone(document), fingerprint, status: Arc::clone(&status) });
+        status
+    }
+}
+
 impl ClusterSnapshot {
     /// Returns the verdict on the cluster, or on the holds of a site that has none.
     pub(crate) fn status(&self) -> &Status {
-        self.status.get_or_init(|| match self.holds_without_cluster() {
-            Some(holds) => self.judge(|facts| apelora_verdict::verdict_on_holds(facts, holds.clone())),
-            None => self.judge(apelora_verdict::verdict),
+        self.status.get_or_init(|| {
+            self.judge(|facts| match (self.holds_without_cluster(), &self.document) {
+                (Some(holds), _) => apelora_verdict::verdict_on_holds(facts, holds.clone()).into(),
+                (None, Some(document)) => self.last_status.get(document, facts),
+                (None, None) => apelora_verdict::verdict(facts).into(),
+            })
         })
     }
 
@@ -66,7 +100,6 @@ impl ClusterSnapshot {
         let mut facts = self.cluster.facts();
         for server in &mut facts.servers {
             self.add_node(server);
-            server.confirmed_by = self.confirmed_by(server.name);
         }
         judge(&Facts {
             shared: self.shared(),

@@ -7,8 +7,8 @@ use apelora_api::{LockIfSafe, TakenLock, WorkSafety};
 use apelora_fencing::MemberName;
 use apelora_maintenance::entry_types::POWER_LOCK;
 use apelora_maintenance::{NewEntry, Operation, json};
-use apelora_status::condition::MemberState;
-use apelora_verdict::{PlannedWork, Quorums, condition};
+use apelora_status::condition::ServerState;
+use apelora_verdict::{PlannedWork, Quorums};
 use axum::extract::Path;
 use http::StatusCode;
 use serde_json::{Map, Value};
@@ -88,9 +88,8 @@ pub(super) async fn lock_if_safe(
 
     // The snapshot may be older than a lock, so the transaction checks the locks again.
     let require_no_lock = |locked: &BTreeSet<MemberName>| {
-        let is_member = |name: &&MemberName| {
-            condition::for_member(&snapshot.cluster, name).state != MemberState::NotAMember
-        };
+        let is_member =
+            |name: &&MemberName| snapshot.cluster.condition(name).state() != ServerState::NotAMember;
         let other = locked.iter().find(is_member);
         other.map_or(Ok(()), |other| Err(not_safe(&format!("{other} has just been locked."))))
     };

@@ -15,15 +15,15 @@ use apelora_fencing::write::{
     Observation, ObservedMember, OnlineDetails, RecordOutcome,
 };
 use apelora_fencing::{BootTime, Clock, Limits, MemberName, World, Write, decide};
-use apelora_status::condition::{Condition, MemberState};
-use apelora_status::document::PlanKind;
+use apelora_status::condition::{Blocker, Cause, Condition};
 use apelora_status::document::ValueSource;
 use apelora_status::document::{
-    CheckStatus, GuardStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus,
-    PassStatus, SettingStatus, StatusDocument,
+    CheckStatus, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus, SettingStatus,
+    StatusDocument,
 };
+use apelora_status::instance::InstanceStatus;
+use apelora_status::instance::PlanKind;
 use apelora_status::outage::Sample;
-use apelora_status::text::Describe as _;
 use apelora_store::{LeaderConfig, LeaderHandle, Store};
 use serde_json::json;
 
@@ -206,14 +206,18 @@ pub(crate) fn world(members: &[(&str, &str)]) -> World {
 }
 
 fn condition(facts: &MemberFacts, verdict: &Verdict) -> Condition {
-    let new = |state, sentence: &str| Condition::new(state, sentence.to_owned());
     match (facts.offline_for, verdict.reasons().first()) {
-        (None, _) => new(MemberState::Healthy, "healthy"),
-        (Some(_), None) => new(MemberState::BeingSwitchedOff, "offline for 65 s; it is being fenced now"),
-        (Some(_), Some(reason)) => new(MemberState::NotProvenOff, "offline for 65 s")
-            .with_needs_person(true)
-            .with_reason(reason.as_str()),
+        (None, _) => Cause::Healthy.into(),
+        (Some(_), None) => Cause::Fencing { way: apelora_fencing::Way::PowerOff, is_sent: false }.into(),
+        (Some(_), Some(reason)) => not_fenced(*reason),
     }
+}
+
+/// The condition of a member that cannot be fenced for `reason`.
+pub(crate) fn not_fenced(reason: ReasonCode) -> Condition {
+    let way = apelora_fencing::Way::PowerOff;
+    let blocker = Blocker { reason, way, lacks_bmc: false, is_overdue: true, was_sent: false };
+    Condition { since: Some(Duration::from_secs(65)), needs_person: true, ..Cause::Blocked(blocker).into() }
 }
 
 /// Returns the report that a worker would publish for the statuses in `members`.
@@ -221,29 +225,18 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
     let world = world(members);
     let decision = decide(&world, &Limits::PRODUCTION);
     let status = |verdict: &Verdict| {
-        let guards: Vec<GuardStatus> = verdict.findings.iter().map(Into::into).collect();
-        let status = json!({"member": verdict.member, "condition": Condition::new(MemberState::Unknown, String::new()), "action": verdict.action, "sentence": verdict.describe(), "guards": guards, "answers": false, "instances": []});
+        let status = json!({"member": verdict.member, "condition": Condition::from(Cause::Healthy), "action": verdict.action, "guards": verdict.findings, "answers": false, "instances": []});
         serde_json::from_value(status).unwrap()
     };
     let mut verdicts: Vec<MemberStatus> = decision.verdicts.iter().map(status).collect();
     for (member, facts) in verdicts.iter_mut().zip(&world.members) {
         member.check = Some(CheckStatus { age_ms: 4_000, reason: None, detail: "no word".to_owned() });
-        member.instances = vec![InstanceStatus {
-            needs_person: false,
-            project: "default".to_owned(),
-            name: format!("vm-of-{}", member.member),
-            plan: PlanKind::Restart,
-            target: Some("s3".into()),
-            step: None,
-            sentence: "It restarts on s3.".to_owned(),
-            location: None,
-            activity: None,
-            stays_because: None,
-            valve_gap: None,
-            is_left_stopped: false,
-            is_exempt: false,
-            waits_because: None,
-        }];
+        member.instances = vec![InstanceStatus::new(
+            "default",
+            &format!("vm-of-{}", member.member),
+            PlanKind::Restart,
+            Some("s3".into()),
+        )];
         member.condition = condition(facts, decision.verdict(&member.member).unwrap());
     }
     let entry = |(name, _): &(&str, &str)| MappedStatus {

@@ -162,8 +162,7 @@ async fn a_locked_member_says_for_whom_and_until_when() {
     for needs_person in [false, true] {
         let mut status = report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")]);
         let condition = &mut status.members[1].condition;
-        (condition.state, condition.needs_person) =
-            (apelora_status::condition::MemberState::Locked, needs_person);
+        (condition.cause, condition.needs_person) = (apelora_status::condition::Cause::Locked, needs_person);
         worker.publish(&status).await;
         has(&metrics().await, "boot_awaited", needs_person.into());
     }

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use apelora_fencing::guard::Guard;
 use apelora_fencing::write::{ObservedMember, OnlineDetails};
 use apelora_fencing::{HolderId, Limits, ReasonCode, World, decide};
-use apelora_status::condition::MemberState;
+use apelora_status::condition::{Cause, Failover, Fenced};
 use apelora_status::document::ValueSource;
-use apelora_status::document::{GuardStatus, MapCondition, StatusDocument};
+use apelora_status::document::{MapCondition, StatusDocument};
 use apelora_status::text::{Describe as _, ReasonText as _};
 use apelora_status::worker_report::WorkerReport;
 use serde_json::{Value, json};
@@ -58,13 +57,13 @@ on_every_engine!(
         assert_eq!(s2["instances"], json!({"restart": 1, "move": 0, "stay": 0}));
         let condition = &s2["condition"];
         assert_eq!(condition["state"], "being_switched_off", "{engine} {s2}");
-        assert_eq!(condition["sentence"], "offline for 65 s; it is being fenced now");
+        assert_eq!(condition["sentence"], "being fenced (BMC power-off).");
         assert_eq!(lab.get(&format!("{MEMBERS}/s2")).await["member"]["condition"], *condition, "{engine}");
         assert_eq!(lab.get(&format!("{MEMBERS}/s2/explain")).await["condition"], *condition, "{engine}");
         let s1 = find_member(&list, "s1");
         let healthy = json!({
-            "state": "healthy", "needs_person": false, "will_be_switched_off": false, "reason": null, "sentence": "healthy",
-            "brief": "healthy",
+            "state": "healthy", "shown_state": "online", "needs_person": false, "will_be_switched_off": false, "reason": null,
+            "sentence": "online.", "brief": "online",
         });
         assert_eq!(s1["condition"], healthy, "{s1}");
         assert_eq!(s1["last_judged"]["reasons"], json!(["not_offline"]), "{s1}");
@@ -80,7 +79,7 @@ on_every_engine!(
         assert_eq!(lease().await, None, "{engine}: the lease is off");
 
         let released = json!({
-            "valve": "released", "is_released": true, "unarmed": "nothing_to_restart", "clause": "why", "unheard": ["s3"],
+            "valve": "released", "is_released": true, "unarmed": "nothing_to_restart", "clause": "it is released, because none of its instances would fail over", "unheard": ["s3"],
             "reboots_within_secs": null, "is_reboot_postponed": false, "needs_locked_peers": true, "has_one_network": true,
             "unanswered_addresses": ["10.0.1.1"], "former_members": ["s5"], "is_rolled_back": true,
         });
@@ -297,13 +296,9 @@ async fn every_reason_has_its_sentence_and_its_remedy() {
     let members: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "Offline")).collect();
     let mut told = report(&members);
     for (reason, member) in ReasonCode::ALL.iter().zip(&mut told.members) {
-        member.guards = vec![GuardStatus {
-            values: None,
-            guard: Guard::Proof,
-            reason: Some(*reason),
-            sentence: reason.sentence().to_owned(),
-            remedy: Some(reason.remedy().to_owned()),
-        }];
+        member.guards.truncate(1);
+        (member.guards[0].refusal, member.guards[0].measured) =
+            (Some(*reason), apelora_fencing::guard::MeasuredValue::Flag);
         member.check.as_mut().unwrap().reason = Some(*reason);
     }
     worker.publish(&told).await;
@@ -313,7 +308,7 @@ async fn every_reason_has_its_sentence_and_its_remedy() {
         assert_eq!(guard["reason"], reason.as_str());
         assert_eq!(
             (&guard["sentence"], &guard["remedy"]),
-            (&json!(reason.sentence()), &json!(reason.remedy()))
+            (&json!(reason.sentence()), &json!(reason.remedy_for(name)))
         );
         assert_eq!(explained["judged"]["reasons"], json!([reason.as_str()]));
     }
@@ -348,8 +343,10 @@ async fn what_waits_for_a_person_is_counted() {
     let worker = seed_cluster(&lab).await;
     let mut told = report(&ONE_OFFLINE);
     let waits = &mut told.members[1].condition;
-    (waits.state, waits.needs_person) = (MemberState::RestartingElsewhere, true);
-    told.members[0].guards[0].reason = Some(ReasonCode::HardwareMismatch);
+    let (proof, failover) = (apelora_fencing::ProofKind::PowerOff, Failover::Running);
+    waits.cause = Cause::Fenced(Fenced { proof, was_sent: true, confirmed_by: None, reboot: None, failover });
+    waits.needs_person = true;
+    told.members[0].guards[0].refusal = Some(ReasonCode::HardwareMismatch);
     for (told, count) in [(report(&ONE_OFFLINE), 0), (told, 1)] {
         worker.publish(&told).await;
         let metrics = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;

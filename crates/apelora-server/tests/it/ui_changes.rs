@@ -7,7 +7,7 @@ use apelora_fencing::restart_plan::Health;
 use apelora_fencing::stored_rows::{BootSign, DoubleRun};
 use apelora_fencing::write::{CheckFinding, ObservedMember, OnlineDetails, Write};
 use apelora_server::{SimulatedServer, Simulation};
-use apelora_status::condition::MemberState;
+use apelora_status::condition::{BootStart, Cause};
 use apelora_status::document::PowerStatus;
 use serde_json::json;
 
@@ -230,10 +230,7 @@ async fn a_person_confirms_a_server_off() {
     let mut told = report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")]);
     let member = &mut told.members[1];
     member.power = Some(PowerStatus { age_ms: 4_000, state: PowerState::On });
-    let condition = &mut member.condition;
-    condition.state = MemberState::NotProvenOff;
-    condition.needs_person = true;
-    condition.will_be_switched_off = false;
+    member.condition = crate::fake_worker::not_fenced(apelora_fencing::ReasonCode::NeverOff);
     worker.publish(&told).await;
 
     let path = "/ui/servers/s2";
@@ -285,7 +282,10 @@ async fn a_person_trusts_a_bmc_and_ends_a_boot() {
     worker.observe(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;
     worker.observe(&["s2"], &ObservedMember::Away(None)).await;
     let mut told = report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")]);
-    told.members[1].condition.state = MemberState::Booting;
+    let condition = &mut told.members[1].condition;
+    condition.cause =
+        Cause::Booting { start: BootStart::AwaitsPower, left: Default::default(), down_for: None };
+    condition.may_be_booting = true;
     worker.publish(&told).await;
     worker.record_check("s1", CheckFinding::Contradiction).await;
     let trust = [("action", "trust"), ("reason", "cables were swapped")];

@@ -100,17 +100,14 @@ pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> 
     })
 }
 
-/// The [`inspection_hint`] of a reason that needs no special check.
-pub const CHECK_SERVER: &str = "Check the server";
-
-/// What a person should check before confirming that the member is off.
-pub const fn inspection_hint(reason: ReasonCode) -> &'static str {
+/// What to check before confirming that the member is off, if that is more than the server itself.
+pub const fn inspection_hint(reason: ReasonCode) -> Option<&'static str> {
     match reason {
-        ReasonCode::NotMinority | ReasonCode::FailureDomain => "Check network and power first",
+        ReasonCode::NotMinority | ReasonCode::FailureDomain => Some("Check network and power first."),
         _ if reason.is_refused_login() => {
-            "Correct the account (`apelora bmc check` tests it), or check the server"
+            Some("Correct the account (`apelora bmc check` tests it), or check the server.")
         }
-        _ => CHECK_SERVER,
+        _ => None,
     }
 }
 

@@ -2,51 +2,89 @@
 
 use apelora_fencing::ids::MemberName;
 use apelora_fencing::storage_lease::{HostRow, LeaseConfig, LeaseWatch, TakeoverLimit};
+use serde::{Deserialize, Serialize};
 
-/// Returns one sentence for each lockspace that has a problem. `running` has the members that are up.
+use crate::text::Describe;
+
+/// Why the leases of a lockspace would not do what they are configured for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockspaceProblem {
+    lockspace: String,
+    kind: Kind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Kind {
+    Unreadable,
+    DeclaredDead(Vec<String>),
+    NoTakeover(TakeoverLimit),
+    WrongHostId(Vec<String>),
+}
+
+/// Returns the problem of each lockspace that has one. `running` has the members that are up.
 pub fn problems(
     watch: &LeaseWatch,
     config: &LeaseConfig,
     running: &[&MemberName],
     takes_over: bool,
-) -> Vec<String> {
-    let problem = |lockspace: &String| {
+) -> Vec<LockspaceProblem> {
+    let kind = |lockspace: &String| {
         let Some(reading) = watch.readings().get(lockspace).filter(|reading| reading.has_healthy_observer())
         else {
-            return Some(format!(
-                "The worker's host cannot read the storage leases in {lockspace}, or has lost its own. They prove nothing, and \
-                 no locks are taken over."
-            ));
+            return Some(Kind::Unreadable);
         };
         let members_with = |is_wrong: &dyn Fn(&MemberName, Option<&HostRow>) -> bool| {
             let row = |member| reading.host(*config.members.get(member)?.host_ids.get(lockspace)?);
             let names = running.iter().filter(|member| is_wrong(member, row(**member)));
-            let names: Vec<_> = names.map(|member| member.as_str()).collect();
-            (!names.is_empty()).then(|| names.join(", "))
+            Some(names.map(ToString::to_string).collect::<Vec<_>>()).filter(|names| !names.is_empty())
         };
-        if let Some(names) = members_with(&|_, row| row.is_some_and(|row| row.is_declared_dead)) {
-            return Some(format!(
-                "sanlock counts {names} as dead in {lockspace}, so other servers can take the locks of a running one. Reboot \
-                 {names}, unless that has just been done."
-            ));
+        let dead = members_with(&|_, row| row.is_some_and(|row| row.is_declared_dead));
+        if dead.is_some() || !takes_over {
+            return dead.map(Kind::DeclaredDead);
         }
-        let cause = match reading.observer.takeover_limit {
-            _ if !takes_over => return None,
-            Some(TakeoverLimit::OldDaemon) => {
+        let wrong = members_with(&|member, row| {
+            row.is_none_or(|row| config.other_owner(member, &row.owner_name).is_some())
+        });
+        reading.observer.takeover_limit.map(Kind::NoTakeover).or(wrong.map(Kind::WrongHostId))
+    };
+    let problem =
+        |lockspace: &String| Some(LockspaceProblem { kind: kind(lockspace)?, lockspace: lockspace.clone() });
+    config.lockspaces.iter().filter_map(problem).collect()
+}
+
+/// Whole sentences.
+impl Describe for LockspaceProblem {
+    fn describe(&self) -> String {
+        let lockspace = &self.lockspace;
+        let cause = match &self.kind {
+            Kind::Unreadable => {
+                return format!(
+                    "The worker's host cannot read the storage leases in {lockspace}, or has lost its own. They prove \
+                     nothing, and no locks are taken over."
+                );
+            }
+            Kind::DeclaredDead(names) => {
+                let names = names.join(", ");
+                return format!(
+                    "sanlock counts {names} as dead in {lockspace}, so other servers can take the locks of a running \
+                     one. Reboot {names}, unless that has just been done."
+                );
+            }
+            Kind::NoTakeover(TakeoverLimit::OldDaemon) => {
                 "sanlock on the worker's host is too old to take them over (4.2.0 brought that; 5.1.1 is tested)"
             }
-            Some(TakeoverLimit::OldFormat) => "they cannot be taken over in the on-disk format of sanlock 3",
-            Some(TakeoverLimit::Unguarded) => "Apelora takes none over in a lockspace without a watchdog",
-            None => {
-                let names = members_with(&|member, row| {
-                    row.is_none_or(|row| config.other_owner(member, &row.owner_name).is_some())
-                })?;
-                &format!("the hosts file has no host id, or a wrong one, for {names}")
+            Kind::NoTakeover(TakeoverLimit::OldFormat) => {
+                "they cannot be taken over in the on-disk format of sanlock 3"
+            }
+            Kind::NoTakeover(TakeoverLimit::Unguarded) => {
+                "Apelora takes none over in a lockspace without a watchdog"
+            }
+            Kind::WrongHostId(names) => {
+                &format!("the hosts file has no host id, or a wrong one, for {}", names.join(", "))
             }
         };
-        Some(format!("Restarts would wait for the locks in {lockspace} to expire: {cause}."))
-    };
-    config.lockspaces.iter().filter_map(problem).collect()
+        format!("Restarts would wait for the locks in {lockspace} to expire: {cause}.")
+    }
 }
 
 #[cfg(test)]
@@ -64,7 +102,10 @@ mod tests {
         watch.observe(readings);
         let running: Vec<MemberName> = running.iter().map(|name| (*name).into()).collect();
         [false, true].map(|takes_over| {
-            super::problems(&watch, &config(true), &Vec::from_iter(&running), takes_over).concat()
+            super::problems(&watch, &config(true), &Vec::from_iter(&running), takes_over)
+                .iter()
+                .map(Describe::describe)
+                .collect()
         })
     }
 

@@ -57,7 +57,7 @@ impl ProofText {
 pub fn with_bar_refusal(text: String, refusal: &AuditedRefusal) -> String {
     match refusal.bar {
         None => text,
-        Some(reason) if text.contains(reason.sentence()) => {
+        Some(reason) if refusal.reasons.first() == Some(&reason) => {
             format!("{text} That also prevents a bar of its boot.")
         }
         Some(reason) => format!("{text} A bar of its boot is refused too. {}", reason.sentence()),

@@ -1,5 +1,6 @@
 //! Text for the guards' results, and for what makes their input unusable.
 
+use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::{ListedStatus, ViewError};
 use apelora_fencing::decide::{Action, Verdict};
 use apelora_fencing::guard::{Finding, Guard, MeasuredValue};
@@ -10,19 +11,20 @@ use apelora_fencing::limits::LimitError;
 use super::{Describe, ReasonText as _};
 
 /// One sentence with the first of these that applies: the member is fenced, a guard refuses, or all guards hold.
+pub fn describe_decision(member: &MemberName, action: Action, findings: &[Finding]) -> String {
+    if action == Action::Bar {
+        return format!("The BMC cannot power off {member}, and every guard holds for a bar of its boot.");
+    }
+    let refusals = || findings.iter().filter(|f| !f.holds());
+    match refusals().find(|f| f.guard == Guard::Proof).or_else(|| refusals().next()) {
+        Some(finding) => finding.describe(),
+        None => format!("Every guard holds for {member}."),
+    }
+}
+
 impl Describe for Verdict {
     fn describe(&self) -> String {
-        let member = &self.member;
-        if self.action == Action::Bar {
-            return format!(
-                "The BMC cannot power off {member}, and every guard holds for a bar of its boot."
-            );
-        }
-        let refusals = || self.findings.iter().filter(|f| !f.holds());
-        match refusals().find(|f| f.guard == Guard::Proof).or_else(|| refusals().next()) {
-            Some(finding) => finding.describe(),
-            None => format!("Every guard holds for {member}."),
-        }
+        describe_decision(&self.member, self.action, &self.findings)
     }
 }
 
@@ -31,7 +33,7 @@ impl Describe for Finding {
     fn describe(&self) -> String {
         let result = match self.refusal {
             None => format!("The guard `{}` holds", self.guard.as_str()),
-            Some(reason) => reason.sentence().trim_end_matches('.').to_owned(),
+            Some(reason) => reason.statement().to_owned(),
         };
         let measured = self.measured.describe();
         match self.measured {

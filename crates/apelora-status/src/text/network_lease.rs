@@ -2,6 +2,11 @@
 
 use apelora_fencing::network_lease::{Unarmed, ValveGap};
 
+/// Says what follows if the leader cannot use the roster because of `problem`.
+pub fn unusable_roster_text(problem: &str) -> String {
+    format!("The network lease proves nothing, and no member is armed or released anew: {problem}.")
+}
+
 /// Describes a [`ValveGap`].
 pub trait ValveGapText {
     /// The gap, as a clause about the instance.

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apelora_fencing::ids::MemberName;
-use apelora_status::condition::MemberState;
 use apelora_status::document::StatusDocument;
 use sea_query::{Expr, ExprTrait, Order, Query};
 
@@ -45,11 +44,8 @@ pub(super) async fn record_changes(
         conn.execute(&end).await?;
     }
     let before = current(conn).await?;
-    let states: BTreeMap<&str, &str> = status
-        .members
-        .iter()
-        .map(|member| (member.member.as_str(), member.condition.state.as_str()))
-        .collect();
+    let states: BTreeMap<&str, &str> =
+        status.members.iter().map(|member| (member.member.as_str(), member.condition.code())).collect();
     let has_changed = |member: &str, state: &str| before.get(member).is_none_or(|before| before != state);
     let started: Vec<_> = states.into_iter().filter(|(member, state)| has_changed(member, state)).collect();
     let is_listed = |name: &str| status.members.iter().any(|member| member.member.as_str() == name);
@@ -121,7 +117,7 @@ pub(super) async fn list(
     rows.map(|mut row| {
         Ok(PastState {
             member: MemberName::from(row.text()?.as_str()),
-            state: MemberState::from_name(&row.text()?),
+            state: row.text()?,
             started_ago: now.since(DbTime(row.int()?)),
             ended_ago: row.opt_int().map(|at| now.since(DbTime(at))),
         })

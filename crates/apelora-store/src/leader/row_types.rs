@@ -12,7 +12,6 @@ use apelora_fencing::recovery::RecoveryRow;
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::stored_rows::{EvidenceTopic, MemberRow, RecordStatus, VoidReason};
 use apelora_fencing::write::{AuditRow, CheckFinding, CommitError, Committed};
-use apelora_status::condition::MemberState;
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
@@ -81,7 +80,7 @@ pub struct PastState {
     /// The member.
     pub member: MemberName,
     /// The state that the member was in.
-    pub state: MemberState,
+    pub state: String,
     /// How long ago the member entered the state.
     pub started_ago: Duration,
     /// How long ago the member left the state. `None` for the current state.

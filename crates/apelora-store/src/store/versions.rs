@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use apelora_maintenance::{Authority, Stamp};
-use apelora_status::condition::MemberState;
 use apelora_status::worker_report::REPORT_LIFETIME;
 use futures_util::future::BoxFuture;
 use sea_query::{Expr, ExprTrait, Query, SimpleExpr};
@@ -20,9 +19,8 @@ use crate::{SchemaStatus, Store, StoreError};
 const HANDOVER: Duration = Duration::from_secs(15);
 /// A failover that has been in one state for longer waits for an operator, and delays no upgrade.
 const FAILOVER_MAX: Duration = Duration::from_secs(1_800);
-/// The states of a member between its failure and the end of its restarts.
-const FAILING_OVER: [MemberState; 3] =
-    [MemberState::Silent, MemberState::BeingSwitchedOff, MemberState::RestartingElsewhere];
+/// The stored states of a member between its failure and the end of its restarts.
+const FAILING_OVER: [&str; 3] = ["silent", "being_switched_off", "restarting_elsewhere"];
 
 /// What the workers of the version that has the database are doing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,7 +55,7 @@ impl Store {
             let was_held = has_row(&mut conn, lease, is_within("expires_at", HANDOVER)).await?;
             let reports = has_row(&mut conn, "apelora_worker", is_within("at", REPORT_LIFETIME)).await?;
             let is_open = Expr::col("ended_at").is_null().and(is_within("began_at", FAILOVER_MAX));
-            let is_failure = Expr::col("state").is_in(FAILING_OVER.map(MemberState::as_str));
+            let is_failure = Expr::col("state").is_in(FAILING_OVER);
             Ok(Activity {
                 has_worker: is_held || reports,
                 is_led: is_held || (was_held && reports),

@@ -143,7 +143,7 @@ impl Cause {
             Self::Doubt(Doubt::CheckOverdue) => "its BMC has not been checked for a long time",
             Self::Doubt(Doubt::NotListedYet) => "its restart plan is not up to date yet",
             Self::Doubt(Doubt::InventoryStale) => "its instances or the other members' room cannot be read",
-            Self::Doubt(Doubt::OtherFailure) => "another failover is in progress",
+            Self::Doubt(Doubt::OtherFailure) => "another server has just failed",
             Self::Doubt(Doubt::MayBeSwapped) => "its BMC could be that of a server that does not answer",
             Self::DryRun => "a worker runs with --dry-run",
             Self::NotEnabled => "Apelora is in a dry run",

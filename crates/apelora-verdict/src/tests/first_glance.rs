@@ -18,20 +18,31 @@ fn the_title_is_a_complete_summary_and_names_no_instance() {
         needs_person: true,
         ..staying(name, "s3", "local_storage")
     };
-    cluster.fail("s3", MemberState::ProvenOff, true).status.instances =
-        vec![down("cache"), moved, down("licence")];
+    cluster.fail("s3", "proven_off", true).status.instances = vec![down("cache"), moved, down("licence")];
     let brief = cluster.verdict().brief;
+    assert_eq!(brief.restarted_on, ["s4"]);
     assert_eq!(
         (&*brief.title, brief.restarted),
         ("s3 is fenced (BMC reads Off). 2 instances are down. Action required.", vec!["db".to_owned()])
     );
-    cluster.fail("s2", MemberState::NotProvenOff, true);
+    cluster.fail("s2", "not_proven_off", true);
     assert_eq!(
         cluster.verdict().title(),
-        "s2 is offline and not fenced. s3 is fenced (BMC reads Off). 2 instances are down. Action required."
+        "s2 is offline and not fenced: its BMC is unreachable. s3 is fenced (BMC reads Off). 2 instances are down. Action required."
     );
-    cluster.fail("s1", MemberState::NotProvenOff, true);
+    cluster.fail("s1", "not_proven_off", true);
     assert_eq!(cluster.verdict().title(), "3 servers have failed. 2 instances are down. Action required.");
+}
+
+#[test]
+fn an_instance_that_has_failed_over_twice_counts_once() {
+    let mut cluster = Cluster::new();
+    for name in ["s2", "s3"] {
+        let moved = InstanceStatus { step: Some(RestartStep::Done), ..instance("db", "s4") };
+        cluster.fail(name, "proven_off", false).status.instances = vec![moved];
+    }
+    let status = cluster.verdict();
+    assert_eq!((status.brief.restarted, status.instances), (vec!["db".to_owned()], 1));
 }
 
 #[test]
@@ -69,8 +80,8 @@ fn move_back_is_advised_only_for_what_it_would_move() {
 fn a_long_headline_opens_with_the_title_and_calls_once() {
     let mut cluster = Cluster::new();
     assert_eq!(cluster.verdict().opening(), [cluster.verdict().headline]);
-    let s3 = cluster.fail("s3", MemberState::ProvenOff, true);
-    s3.proof = Some(ProofKind::CutOff);
+    let s3 = cluster.fail("s3", "proven_off", true);
+    s3.status.condition.cause = fenced(ProofKind::CutOff, Failover::Ended);
     s3.status.instances =
         vec![InstanceStatus { activity: Some(Activity::Down), ..staying("cache", "s3", "local_storage") }];
     let title = "s3 is fenced (network lease): it may still have power, and reboots after it reaches the other \
@@ -93,8 +104,8 @@ fn a_suggested_command_quotes_a_name_that_a_shell_cannot_read() {
         Some(AwayInstances { names: vec!["db".to_owned()], staying: Vec::new(), is_recent: true });
     assert_eq!(command(&cluster, "instances_away"), "apelora member move-back 's4(old)'");
     assert_eq!(command(&cluster, "no_node"), "apelora member show 's4(old)'");
-    cluster.fail(name, MemberState::ProvenOff, true);
-    assert_eq!(command(&cluster, MemberState::ProvenOff.as_str()), "apelora member show 's4(old)'");
+    cluster.fail(name, "proven_off", true);
+    assert_eq!(command(&cluster, "proven_off"), "apelora member show 's4(old)'");
 }
 
 /// Returns the capacity of a cluster in which s3 runs instances with these limits. Each server has 64 GiB.
@@ -176,7 +187,7 @@ fn capacity_begins_with_whether_one_more_failure_would_be_handled() {
         answer(&cluster),
         "s3 is not protected against one more failure. s3 is not protected: its BMC is unreachable."
     );
-    cluster.fail("s3", MemberState::ProvenOff, true);
+    cluster.fail("s3", "proven_off", true);
     assert_eq!(
         answer(&cluster),
         "No server is protected against one more failure. s1, s2 and s4 are not protected. For each, half or more of \
@@ -205,7 +216,7 @@ fn capacity_has_no_plan_from_an_outdated_report() {
 fn an_offline_server_and_its_instances_are_not_said_to_be_off() {
     let mut cluster = Cluster::new();
     let unseen = InstanceStatus { activity: Some(Activity::Unknown), ..instance("db", "s3") };
-    cluster.fail("s3", MemberState::NotProvenOff, true).status.instances = vec![unseen];
+    cluster.fail("s3", "not_proven_off", true).status.instances = vec![unseen];
     assert_eq!(cluster.judge(None, verdict).summary.unwrap().instances_down, None);
     let capacity = capacity_with(&cluster, [Some(20); 4], true, &[]);
     assert_eq!(capacity.servers[2].unknown_because.as_deref(), Some("offline and not fenced"));

@@ -6,6 +6,16 @@ use apelora_sharing::{Head, HostReport, ListedHost, Reported, Role, Shared};
 
 use super::*;
 
+#[test]
+fn a_fenced_server_that_had_not_joined_may_only_have_rebooted() {
+    for (joined, says_so) in [(3, true), (4, false)] {
+        let mut cluster = sharing(joined);
+        cluster.fail("s4", "proven_off", false);
+        let advice = cluster.verdict().findings[0].instructions().text;
+        assert_eq!(advice.contains("had not joined"), says_so, "{advice}");
+    }
+}
+
 const ALL_WELL: &str = "4 of 4 servers are protected. No action required.";
 
 /// s1 to s3 run workers, and the first `joined` servers have joined. All use version 7.

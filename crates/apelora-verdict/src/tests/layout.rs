@@ -1,7 +1,7 @@
 //! The cluster's own settings: unmanaged NICs, and services on one member.
 
 use apelora_status::document::AwayInstances;
-use apelora_status::document::PlanKind;
+use apelora_status::instance::PlanKind;
 use apelora_status::layout::{NicTie, Service};
 
 use super::*;
@@ -108,9 +108,9 @@ fn the_holder_of_a_sole_service_is_not_protected_and_while_it_is_down_nobody_is(
         assert_eq!(cluster.findings(), [format!("{code} s2")]);
         assert_eq!((cluster.verdict().protected, cluster.verdict().needs_person), (3, true));
         for (listed, state, is_lost) in [
-            ("Offline", MemberState::ProvenOff, true),
-            ("Evacuated", MemberState::Silent, true),
-            ("Evacuated", MemberState::Evacuated, false),
+            ("Offline", "proven_off", true),
+            ("Evacuated", "unreachable", true),
+            ("Evacuated", "evacuated", false),
         ] {
             let holder = cluster.member("s2");
             (holder.listed, holder.status.condition) = (Some(listed), condition(state, false));

@@ -7,7 +7,7 @@ use apelora_status::network_lease::NetworkLeaseStatus;
 use super::*;
 
 /// s2 has failed, and was then locked. `down` are its instances.
-fn locked_after_failure(state: MemberState, down: Option<InstanceStatus>) -> Cluster {
+fn locked_after_failure(state: &str, down: Option<InstanceStatus>) -> Cluster {
     let mut cluster = Cluster::new();
     let s2 = cluster.fail("s2", state, false);
     (s2.has_failed, s2.is_locked) = (true, true);
@@ -17,20 +17,20 @@ fn locked_after_failure(state: MemberState, down: Option<InstanceStatus>) -> Clu
 
 #[test]
 fn a_lock_does_not_turn_a_failure_into_planned_work() {
-    let mut cluster = locked_after_failure(MemberState::Locked, Some(instance("web", "s2")));
+    let mut cluster = locked_after_failure("locked", Some(instance("web", "s2")));
     cluster.assert(2, false, "s2 is offline and locked. web is down.");
     let status = cluster.verdict();
     assert!(!status.servers[1].planned_work);
     for words in ["still fail over", "`apelora member work stop s2 --switch-off`"] {
         assert!(status.findings[0].sentence.contains(words), "{:?}", status.findings);
     }
-    cluster.member("s2").status.condition = condition(MemberState::Locked, true);
+    cluster.member("s2").status.condition = condition("locked", true);
     cluster.assert(2, true, "s2 is offline and locked. web is down. Action required.");
 }
 
 #[test]
 fn an_instance_that_waits_for_the_repair_stays_down_under_a_lock() {
-    let cluster = locked_after_failure(MemberState::ProvenOff, Some(staying("cache", "s2", "local_storage")));
+    let cluster = locked_after_failure("proven_off", Some(staying("cache", "s2", "local_storage")));
     cluster.assert(
         2,
         true,
@@ -40,16 +40,16 @@ fn an_instance_that_waits_for_the_repair_stays_down_under_a_lock() {
 
 #[test]
 fn a_repair_for_which_nothing_waits_calls_nobody() {
-    let cluster = locked_after_failure(MemberState::ProvenOff, None);
+    let cluster = locked_after_failure("proven_off", None);
     cluster.assert(1, false, "s2 is fenced (BMC reads Off). No other server is protected.");
-    locked_after_failure(MemberState::Locked, None).assert(1, false, "s2 is offline and locked.");
+    locked_after_failure("locked", None).assert(1, false, "s2 is offline and locked.");
 }
 
 #[test]
 fn instances_that_an_evacuation_has_stopped_are_named() {
     let mut cluster = Cluster::new();
     let s3 = cluster.member("s3");
-    (s3.listed, s3.status.condition) = (Some("Evacuated"), condition(MemberState::Evacuated, false));
+    (s3.listed, s3.status.condition) = (Some("Evacuated"), condition("evacuated", false));
     s3.status.stopped_by_evacuation = vec!["cache".to_owned()];
     cluster.assert(
         1,
@@ -61,20 +61,20 @@ fn instances_that_an_evacuation_has_stopped_are_named() {
 
 #[test]
 fn a_lock_and_its_end_count_before_the_leader_has_seen_them() {
-    let mut cluster = locked_after_failure(MemberState::Silent, Some(instance("web", "s2")));
-    cluster.member("s2").status.condition.will_be_switched_off = true;
+    let mut cluster = locked_after_failure("silent", Some(instance("web", "s2")));
+    cluster.member("s2").status.condition.cause = Cause::Countdown { left: Default::default(), way: None };
     cluster.assert(2, false, "s2 is offline and locked. web is down.");
     let s2 = cluster.member("s2");
-    (s2.is_locked, s2.status.condition) = (false, condition(MemberState::Locked, false));
-    cluster.assert(2, false, "s2 is offline. web is down.");
+    (s2.is_locked, s2.status.condition) = (false, condition("locked", false));
+    cluster.assert(2, false, "s2 is offline: its lock has just ended. web is down.");
     assert_eq!(cluster.findings()[0], "silent s2");
 }
 
 #[test]
 fn the_plan_of_a_locked_server_is_no_promise() {
-    let cluster = locked_after_failure(MemberState::Locked, Some(instance("web", "s2")));
+    let cluster = locked_after_failure("locked", Some(instance("web", "s2")));
     let listed = cluster.judge(None, |facts| instances(facts, None)).instances;
-    assert_eq!(listed[0].sentence, "It would move. But s2 must be fenced first.");
+    assert_eq!(listed[0].sentence, "It would be moved to s1 and started there. But s2 must be fenced first.");
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn no_power_off_is_advised_through_a_dead_bmc() {
     for (lease, may_be_barred) in
         [(None, false), (Some(lease("released")), false), (Some(lease("open")), true)]
     {
-        let mut cluster = locked_after_failure(MemberState::Locked, Some(instance("web", "s2")));
+        let mut cluster = locked_after_failure("locked", Some(instance("web", "s2")));
         let s2 = &mut cluster.member("s2").status;
         s2.check =
             Some(CheckStatus { age_ms: 0, reason: Some(ReasonCode::BmcUnreachable), detail: String::new() });
@@ -98,8 +98,8 @@ fn no_power_off_is_advised_through_a_dead_bmc() {
 #[test]
 fn locked_server_that_boots_is_never_offered_a_power_off() {
     for (needs_person, code) in [(false, "booting"), (true, "locked_and_silent")] {
-        let mut cluster = locked_after_failure(MemberState::Locked, Some(instance("web", "s2")));
-        let booting = Condition { may_be_booting: true, ..condition(MemberState::Locked, needs_person) };
+        let mut cluster = locked_after_failure("locked", Some(instance("web", "s2")));
+        let booting = Condition { may_be_booting: true, ..condition("locked", needs_person) };
         cluster.member("s2").status.condition = booting;
         let status = cluster.judge(None, verdict);
         assert!(

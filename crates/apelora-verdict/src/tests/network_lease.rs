@@ -6,7 +6,6 @@ use apelora_fencing::ReasonCode;
 use apelora_fencing::network_lease::ValveGap;
 use apelora_status::layout::LocklessPool;
 use apelora_status::network_lease::NetworkLeaseStatus;
-use apelora_status::text::UnarmedText as _;
 
 use super::*;
 
@@ -24,11 +23,8 @@ impl Cluster {
                 false => forecast.refusals.push(ReasonCode::NotMapped),
             }
             forecast.proofs.push(ProofKind::CutOff);
-            status.network_lease = Some(NetworkLeaseStatus {
-                valve: Some(Valve::Open),
-                clause: "it is armed".to_owned(),
-                ..NetworkLeaseStatus::default()
-            });
+            status.network_lease =
+                Some(NetworkLeaseStatus { valve: Some(Valve::Open), ..NetworkLeaseStatus::default() });
         }
         cluster.workers[0].bmcs = with_bmc.iter().map(|name| (*name).into()).collect();
         cluster
@@ -44,7 +40,6 @@ impl Cluster {
         }
         let lease = self.lease(name);
         (lease.valve, lease.unarmed) = (valve.map(named), Some(why));
-        lease.clause = why.clause();
     }
 
     fn break_bmc(&mut self, name: &str) {
@@ -117,7 +112,7 @@ fn nothing_new_is_said_while_the_lease_is_off() {
 fn one_way_is_enough_and_the_other_gets_a_finding() {
     let mut cluster = Cluster::armed(&NAMES);
     cluster.disarm("s2", Unarmed::Hindered, Some("released"));
-    cluster.lease("s2").clause = "its probe has failed; load nft_meta".to_owned();
+    cluster.lease("s2").hindrance = Some("its probe has failed; load nft_meta".to_owned());
     cluster.assert(0, false, "4 of 4 servers are protected. s2 depends on its BMC. No action required.");
     cluster.break_bmc("s1");
     cluster.assert(
@@ -258,7 +253,7 @@ fn arming_and_the_absence_of_another_member_need_no_person() {
     cluster.member("s2").status.has_just_returned = true;
     cluster.assert(1, false, "3 of 4 servers are protected.");
     cluster.member("s2").status.has_just_returned = false;
-    cluster.fail("s2", MemberState::Silent, false);
+    cluster.fail("s2", "silent", false);
     cluster.disarm("s2", Unarmed::AgentSilent, None);
     assert!(!cluster.verdict().needs_person, "{:?}", cluster.findings());
 }
@@ -305,7 +300,7 @@ fn the_first_seconds_of_a_failure_send_nobody_to_its_agent() {
 fn a_closed_valve_calls_a_person_at_once() {
     let mut cluster = Cluster::armed(&NAMES);
     cluster.disarm("s1", Unarmed::Closed, Some("closed"));
-    cluster.fail("s2", MemberState::Booting, false);
+    cluster.fail("s2", "booting", false);
     cluster.disarm("s2", Unarmed::Closed, Some("holds_incus"));
     cluster.assert(
         2,
@@ -341,7 +336,8 @@ fn a_closed_valve_calls_a_person_at_once() {
 #[test]
 fn a_bar_switches_nothing_off() {
     let mut cluster = Cluster::armed(&[]);
-    cluster.fail("s3", MemberState::BeingSwitchedOff, false);
+    cluster.fail("s3", "being_switched_off", false).status.condition.cause =
+        Cause::Fencing { way: Way::Bar, is_sent: true };
     cluster.disarm("s3", Unarmed::Barred, Some("closed"));
     for name in ["s1", "s2", "s4"] {
         cluster.disarm(name, Unarmed::TooFewPeers, Some("released"));
@@ -349,7 +345,8 @@ fn a_bar_switches_nothing_off() {
     cluster.assert(2, false, "s3 is being fenced (network lease).");
 
     let s3 = cluster.member("s3");
-    (s3.status.condition, s3.proof) = (condition(MemberState::ProvenOff, false), Some(ProofKind::CutOff));
+    (s3.status.condition, s3.proof) =
+        (fenced(ProofKind::CutOff, Failover::Ended).into(), Some(ProofKind::CutOff));
     cluster.assert(1, true, "s3 is fenced (network lease): it may still have power, and reboots after it reaches the other servers. No other server is protected.");
     assert!(cluster.sentence("proven_off").contains("It was not powered off."));
     assert!(cluster.verdict().servers[2].cut_off);
@@ -419,17 +416,16 @@ fn the_minute_before_a_member_arms_is_explained() {
 }
 
 #[test]
-fn headline_announces_no_power_off_through_an_unreachable_bmc() {
+fn a_valve_that_has_just_been_heard_closed_requires_no_action_yet() {
     let mut cluster = Cluster::armed(&NAMES);
-    let status = &mut cluster.fail("s2", MemberState::Silent, false).status;
-    status.condition.will_be_switched_off = true;
-    let reason = Some(ReasonCode::BmcUnreachable);
-    status.check = Some(apelora_status::document::CheckStatus { age_ms: 0, reason, detail: String::new() });
-    let headline = cluster.verdict().headline;
-    assert!(
-        headline.starts_with("s2 is offline: it will be fenced by its network lease unless it comes back."),
-        "{headline}"
-    );
+    for name in ["s2", "s3"] {
+        cluster.disarm(name, Unarmed::Closed, Some("closed"));
+        cluster.lease(name).may_open_within_ms = Some(4_000);
+    }
+    assert!(cluster.verdict().headline.ends_with("No action required yet."));
+    assert!(!cluster.sentence("valve_closed").contains("UDP port"));
+    cluster.lease("s3").may_open_within_ms = None;
+    assert!(cluster.verdict().headline.ends_with(" Action required."));
 }
 
 #[test]

@@ -21,7 +21,7 @@ fn with_voters(voters: &[&str], candidates: &[&str]) -> Cluster {
 }
 
 impl Cluster {
-    fn set_state(&mut self, name: &str, listed: &'static str, state: MemberState) {
+    fn set_state(&mut self, name: &str, listed: &'static str, state: &str) {
         let member = self.member(name);
         (member.listed, member.status.condition) = (Some(listed), condition(state, false));
     }
@@ -63,7 +63,7 @@ fn remaining_voters_are_unprotected_until_a_failed_one_is_replaced() {
         (&["s1", "s2", "s3"], &["s4"], "when Incus has promoted"),
     ] {
         let mut cluster = with_voters(voters, candidates);
-        cluster.set_state("s3", "Offline", MemberState::ProvenOff);
+        cluster.set_state("s3", "Offline", "proven_off");
         cluster.assert_finding("incus_quorum", "s1,s2", false, text);
         assert_eq!(cluster.verdict().protected, 2);
         cluster.layout.incus_quorum = Some(quorum(&["s1", "s2", "s4"], &["s3"]));
@@ -79,9 +79,9 @@ fn summary_line(status: &Status) -> String {
 #[test]
 fn summary_counts_voters_and_not_members() {
     let mut cluster = with_voters(&["s1", "s2", "s3"], &["s4"]);
-    cluster.set_state("s5", "Offline", MemberState::ProvenOff);
+    cluster.set_state("s5", "Offline", "proven_off");
     assert!(summary_line(&cluster.verdict()).contains("Incus quorum: OK (3/3)"));
-    cluster.set_state("s3", "Offline", MemberState::Silent);
+    cluster.set_state("s3", "Offline", "silent");
     let line = summary_line(&cluster.verdict());
     assert!(line.starts_with("HA: enabled, Leader: ") && line.contains("Incus quorum: OK (2/3)"), "{line}");
     assert!(line.contains("Servers fenced: 1"), "{line}");
@@ -108,16 +108,16 @@ fn summary_shows_nothing_outdated() {
 #[test]
 fn evacuated_voter_counts_while_it_answers() {
     let mut cluster = with_voters(&["s1", "s2", "s3"], &[]);
-    cluster.set_state("s3", "Evacuated", MemberState::Evacuated);
+    cluster.set_state("s3", "Evacuated", "evacuated");
     assert_eq!(cluster.finding("incus_quorum"), None);
-    cluster.set_state("s3", "Evacuated", MemberState::Silent);
+    cluster.set_state("s3", "Evacuated", "unreachable");
     cluster.assert_finding("incus_quorum", "s1,s2", false, "while s3 is down");
 }
 
 #[test]
 fn not_minority_is_not_repeated_as_lost_quorum() {
     let mut cluster = with_voters(&["s1", "s2", "s3"], &[]);
-    cluster.fail("s3", MemberState::ProvenOff, false);
+    cluster.fail("s3", "proven_off", false);
     assert_eq!(cluster.finding("incus_quorum"), None);
 }
 
@@ -133,7 +133,7 @@ fn ovn_database_on_two_hosts_needs_both() {
     with_ovn(&["s2"], 1).assert_finding("ovn_quorum", "s2", true, "on three hosts");
     let mut cluster = with_ovn(&["s2", "s3"], 0);
     cluster.assert_finding("ovn_quorum", "s2,s3", true, "on three hosts");
-    cluster.fail("s3", MemberState::ProvenOff, false);
+    cluster.fail("s3", "proven_off", false);
     cluster.assert_finding("ovn_quorum", "s1,s2,s4,s5", false, "while s3 is down");
 }
 
@@ -143,9 +143,9 @@ fn ovn_database_on_three_hosts_survives_one_failure() {
         [(with_ovn(&["s1", "s2", "s3"], 0), "s1,s2"), (with_ovn(&["s2", "s3"], 1), "s2")]
     {
         assert_eq!(cluster.verdict().protected, 5);
-        cluster.set_state("s3", "Offline", MemberState::ProvenOff);
+        cluster.set_state("s3", "Offline", "proven_off");
         cluster.assert_finding("ovn_quorum", needed, false, "while s3 is down");
-        cluster.fail("s3", MemberState::ProvenOff, false);
+        cluster.fail("s3", "proven_off", false);
         assert_eq!(cluster.finding("ovn_quorum"), None, "not_minority reports it");
     }
 }

@@ -5,14 +5,12 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_explain::situation::PowerLock;
 use apelora_fencing::proof::{PermitRequest, SendPermit};
 use apelora_fencing::recovery::{RecoveryRow, StoredRestart};
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Write};
 use apelora_fencing::{BootTime, Clock, Epoch, HolderId, MemberName};
-use apelora_maintenance::Entry;
 use apelora_status::worker_report::WorkerReport;
 use apelora_store::{
     CreatedNode, DatabaseSite, GaleraComponent, LeaderConfig, LeaderHandle, Store, StoredRecovery,
@@ -48,8 +46,6 @@ pub(crate) trait DatabaseReader: Send + Sync {
     }
     /// Reads all fencing rows in one snapshot.
     fn persisted(&self) -> ReadFuture<'_, StoredState>;
-    /// Reads the power locks that people hold. Omits members whose locks cannot be read.
-    fn power_locks<'a>(&'a self, stored: &'a StoredState) -> BoxFuture<'a, BTreeMap<MemberName, PowerLock>>;
     /// Reads the stored instance restarts for all members, oldest first.
     fn restarts(&self) -> ReadFuture<'_, Vec<StoredRestart>>;
     /// Reads the stored instances of all members, as recorded when each member was last healthy.
@@ -147,22 +143,6 @@ impl DatabaseReader for StoreDatabase {
         async move { self.store.persisted(&self.config).await.map_err(|e| e.to_string()) }.boxed()
     }
 
-    fn power_locks<'a>(&'a self, stored: &'a StoredState) -> BoxFuture<'a, BTreeMap<MemberName, PowerLock>> {
-        async move {
-            if !stored.members.values().any(|row| row.power_locked) {
-                return BTreeMap::new();
-            }
-            let nodes = self.store.member_nodes().await.unwrap_or_default().into_iter();
-            nodes
-                .filter_map(|(member, node)| {
-                    let lock = node.power_locks.iter().find(|lock| !lock.entry.is_shutdown_lock())?;
-                    Some((member, power_lock(&lock.entry)))
-                })
-                .collect()
-        }
-        .boxed()
-    }
-
     fn restarts(&self) -> ReadFuture<'_, Vec<StoredRestart>> {
         async move {
             let stored = self.store.recoveries(None).await.map_err(|e| e.to_string())?;
@@ -203,16 +183,6 @@ impl DatabaseReader for StoreDatabase {
 
     fn report<'a>(&'a self, holder: HolderId, report: Option<&'a WorkerReport>) -> ReadFuture<'a, ()> {
         async move { self.store.set_worker_report(holder, report).await.map_err(|e| e.to_string()) }.boxed()
-    }
-}
-
-/// Extracts the author, reason and creation time from a `power_lock` entry.
-fn power_lock(entry: &Entry) -> PowerLock {
-    let since = entry.asserted_at.assume_utc().unix_timestamp();
-    PowerLock {
-        set_by: entry.author().to_owned(),
-        reason: entry.reason.clone(),
-        since: Duration::from_secs(u64::try_from(since).unwrap_or_default()),
     }
 }
 

@@ -62,12 +62,6 @@ pub(super) async fn read_pass(
         Ok(Err(problem)) => (None, Some(problem)),
         Err(_) => (None, Some(format!("it did not answer within {} s", DATABASE_TIMEOUT.as_secs()))),
     };
-    let power_locks = match &stored {
-        Some(stored) => {
-            timeout(DATABASE_TIMEOUT, context.database.power_locks(stored)).await.unwrap_or_default()
-        }
-        None => BTreeMap::new(),
-    };
     let loaded = timeout(MAP_TIMEOUT, context.bmc_map.load())
         .await
         .unwrap_or_else(|_| LoadedMap::invalid("the file could not be read in time".into()));
@@ -91,7 +85,7 @@ pub(super) async fn read_pass(
         stranded: BTreeMap::new(),
         fresh_id,
     };
-    let notes = PassNotes { map_problem, map_warnings, power_locks, product: seen.product };
+    let notes = PassNotes { map_problem, map_warnings, product: seen.product };
     let reading = PassReading { pass, database_problem, notes, roster, own_host: seen.own_host };
     leader_loop.send(LoopMessage::PassRead(Box::new(reading)));
 }

@@ -15,7 +15,8 @@ use apelora_fencing::write::{
 use apelora_fencing::{BootTime, Incarnation, MemberName, ReasonCode, Way};
 use apelora_leader::event::{BmcError, Target};
 use apelora_leader::{Recovery, Supervisor};
-use apelora_status::condition::{Condition, MemberState};
+use apelora_status::condition::{Cause, Failover, ServerState};
+use apelora_status::document::MemberStatus;
 use apelora_status::text::{Describe as _, ReasonText as _, with_bar_refusal};
 use tokio::time::Instant;
 
@@ -49,7 +50,8 @@ pub(super) struct Reporter {
     power_off_sent_at: Option<BootTime>,
     /// Members that a person confirmed off, and in which incarnation.
     confirmed_off: BTreeMap<MemberName, Incarnation>,
-    conditions: BTreeMap<MemberName, Condition>,
+    /// The code and the reason of each member's last logged condition, and whether it required action.
+    conditions: BTreeMap<MemberName, (&'static str, Option<&'static str>, bool)>,
 }
 
 impl Reporter {
@@ -62,7 +64,6 @@ impl Reporter {
     ) -> StatusSnapshot {
         StatusSnapshot {
             now: context.clock.boot(),
-            wall_clock: (context.wall_clock)(),
             taken_at: Instant::now(),
             builder: self.status.clone(),
             supervisor: supervisor.clone(),
@@ -75,34 +76,36 @@ impl Reporter {
         let status = &mut built.document;
         (status.worker, status.settings) =
             (context.config.host.clone(), context.config.effective_settings.clone());
-        let notice = self.roster_problem.clone().map(|problem| Notice::RosterUnusable { problem });
-        status.roster_problem = notice.map(|notice| notice.to_string());
+        status.roster_problem.clone_from(&self.roster_problem);
         status.layout = context.cluster.layout();
         context.metrics.set_valves(&status.members);
         for member in &mut status.members {
             member.health = context.hardware_health.current(member);
             // Until the restarts are loaded, a member that is off seems to have none.
-            if built.is_complete || member.condition.state != MemberState::ProvenOff {
-                self.report_condition(context, &member.member, &member.condition);
+            if built.is_complete
+                || member.condition.fenced().is_none_or(|it| it.failover == Failover::Running)
+            {
+                self.report_condition(context, member);
             }
         }
     }
 
     /// Sends a notice if the `state`, `reason` or `needs_person` of a member's condition changed.
-    fn report_condition(&mut self, context: &WorkerContext, member: &MemberName, condition: &Condition) {
+    fn report_condition(&mut self, context: &WorkerContext, status: &MemberStatus) {
+        let MemberStatus { member, condition, .. } = status;
         // A read failure has its own notice, so it is not repeated for each member.
-        let is_unreadable = condition.state == MemberState::Unknown && condition.reason.is_some();
-        let key = |condition: &Condition| (condition.state, condition.needs_person, condition.reason.clone());
-        let previous = self.conditions.get(member);
-        if is_unreadable || previous.is_some_and(|previous| key(previous) == key(condition)) {
+        if condition.cause == Cause::Unreadable {
             return;
         }
-        let is_first = previous.is_none();
-        self.conditions.insert(member.clone(), condition.clone());
-        if !(is_first && condition.state == MemberState::Healthy) {
-            context
-                .notices
-                .send(Notice::ConditionChanged { member: member.clone(), condition: condition.clone() });
+        let key = (condition.code(), condition.reason(), condition.needs_person);
+        let is_healthy = condition.state() == ServerState::Online && condition.reason().is_none();
+        if self.conditions.insert(member.clone(), key).map_or(!is_healthy, |previous| previous != key) {
+            let (member, needs_person) = (member.clone(), condition.needs_person);
+            context.notices.send(Notice::ConditionChanged {
+                member,
+                sentence: status.sentence(),
+                needs_person,
+            });
         }
     }
 

@@ -3,8 +3,6 @@
 //! The document has a restart plan for every member, which takes up to a second in a large, full cluster. A copy lets
 //! another thread compute it while the leader loop handles events.
 
-use std::time::Duration;
-
 use apelora_explain::status_builder::StatusBuilder;
 use apelora_fencing::BootTime;
 use apelora_leader::{Recovery, Supervisor};
@@ -18,8 +16,6 @@ const SMALL_CLUSTER: usize = 200;
 /// The leader's state at one moment.
 pub(super) struct StatusSnapshot {
     pub(super) now: BootTime,
-    /// The same moment as the time since the Unix epoch.
-    pub(super) wall_clock: Duration,
     /// The same moment on the runtime's clock.
     pub(super) taken_at: Instant,
     pub(super) builder: StatusBuilder,
@@ -46,11 +42,11 @@ impl StatusSnapshot {
 
     /// Builds the document, without the worker's name and settings and the members' health.
     pub(super) fn build(self) -> BuiltStatus {
-        let Self { now, wall_clock, taken_at, builder, supervisor, recovery } = self;
+        let Self { now, taken_at, builder, supervisor, recovery } = self;
         BuiltStatus {
             at: now,
             taken_at,
-            document: builder.build((now, wall_clock), &supervisor, &recovery),
+            document: builder.build(now, &supervisor, &recovery),
             sample: apelora_explain::sample(now, &supervisor, &recovery),
             is_complete: recovery.is_loaded(),
         }

@@ -42,7 +42,7 @@ impl fmt::Display for Notice {
             }
             Self::SteppedDown { reason } => write!(f, "This worker no longer leads: {reason}."),
             Self::InvariantViolated(invariant) => write!(f, "Internal error: {}.", invariant.describe()),
-            Self::ConditionChanged { member, condition } => write!(f, "{member}: {}.", condition.sentence),
+            Self::ConditionChanged { member, sentence, .. } => write!(f, "{member}: {sentence}"),
             Self::StatusChanged { member, status: Some(status) } => {
                 write!(f, "The cluster reports {member} as {}.", status.as_str())
             }
@@ -158,10 +158,7 @@ impl fmt::Display for Notice {
                 )
             }
             Self::RosterUnusable { problem } => {
-                write!(
-                    f,
-                    "The network lease proves nothing, and no member is armed or released anew: {problem}."
-                )
+                f.write_str(&apelora_status::text::unusable_roster_text(problem))
             }
             Self::RosterUsable => f.write_str("The problem with the roster of the network lease has ended."),
             Self::AgentsUnreachable { problem } => write!(

@@ -6,7 +6,6 @@ use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::write::RecordOutcome;
 use apelora_lab::https::CertificateAuthority;
 use apelora_lab::site::{BmcFault, BmcKind, MemberPlan};
-use apelora_status::condition::MemberState;
 use apelora_store::OperatorWriteError;
 use apelora_worker::Notice;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -209,7 +208,7 @@ async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clea
     assert!(harness.trust("s3").await.unwrap());
     let is_healthy = |status: &apelora_status::document::StatusDocument| {
         let s3 = status.members.iter().find(|member| member.member.as_str() == "s3");
-        s3.is_some_and(|s3| s3.condition.state == MemberState::Healthy)
+        s3.is_some_and(|s3| s3.condition.code() == "healthy")
     };
     harness.wait_for_status("booted and trusted", is_healthy).await;
     harness.site.cluster().crash("s3").unwrap();

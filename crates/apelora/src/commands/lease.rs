@@ -8,6 +8,7 @@ use apelora_fencing::storage_lease::{LeaseWatch, RecordedLease};
 use apelora_fencing::{Limits, MemberName};
 use apelora_status::storage_lease;
 use apelora_status::storage_lease::{LeaseReportRow, report_rows};
+use apelora_status::text::Describe as _;
 use apelora_store::{LeaderConfig, Store, StoreConfig};
 use apelora_worker::storage_leases::{LeaseReadings, LeaseSource};
 use tokio::time::Instant;
@@ -52,7 +53,7 @@ fn check(args: CommonArgs<StorageLeaseCheckOptions>, environment: EnvVars) -> Re
     if config.storage_leases.sanlock_takeover && problems.is_empty() {
         storage_lease::problems(&watch, &hosts, &[], true)
             .iter()
-            .for_each(|problem| print_message(&printable(problem)));
+            .for_each(|problem| print_message(&printable(&problem.describe())));
     }
     if problems.is_empty() { Ok(()) } else { Err(CommandError::AlreadyReported) }
 }

@@ -57,7 +57,7 @@ fn verdict(client: &Client, format: Format) -> Result<Option<Status>, CommandErr
 
 /// Formats the heading: the member's condition, the leading worker, and the age of that worker's last report.
 fn heading(name: &str, condition: &Condition, leader: &Leader) -> String {
-    let headline = hanging_indent("", &format!("{name}: {}.", condition.sentence), terminal_width());
+    let headline = hanging_indent("", &format!("{name}: {}", condition.sentence), terminal_width());
     format!("{headline}\n{}\n\n", hanging_indent("", &leader.sentence, terminal_width()))
 }
 
@@ -91,7 +91,7 @@ fn fenced_text(member: &Member) -> String {
 }
 
 /// Describes each power lock of a member, including its shutdown lock.
-fn lock_texts(member: &Member) -> Vec<String> {
+pub(super) fn lock_texts(member: &Member) -> Vec<String> {
     let shutdown = member.shutdown_lock_secs.map(|age| format!("it shut down cleanly {}", ago(age)));
     member_work::describe_work_locks(member).chain(shutdown).collect()
 }
@@ -123,16 +123,17 @@ fn detail_text(detail: &MemberDetail, status: Option<&Status>, pages: &str) -> S
     let server = status.and_then(|status| status.server(&member.name));
     let mut text = heading(&member.name, &member.condition, &detail.leader);
     let summary = [
-        ("state", Some(member.shown_state().label().to_owned())),
+        ("state", Some(server.map_or(member.condition.state, |server| server.state).label().to_owned())),
         ("protected", server.map(status::protection_text)),
         ("protected by", server.and_then(ServerStatus::protection)),
         ("instances", server.map(|server| server.instances.to_string())),
     ];
     text.push_str(&render_known_fields(summary));
     // The heading is the finding about a failure.
-    let findings = status.iter().flat_map(|status| &status.findings).filter(|finding| {
-        finding.members.contains(&member.name) && finding.code != member.condition.state.as_str()
-    });
+    let findings = status
+        .iter()
+        .flat_map(|status| &status.findings)
+        .filter(|finding| finding.members.contains(&member.name) && finding.code != member.condition.code);
     let actions = status::render_actions(findings.clone(), pages, terminal_width());
     for section in actions.into_iter().chain(status::render_other_findings(findings, terminal_width())) {
         text.push_str(&format!("\n\n{section}"));
@@ -447,9 +448,9 @@ mod tests {
 
     #[test]
     fn the_health_of_a_server_in_an_unknown_state_is_past() {
-        use apelora_status::condition::MemberState::{Silent, Unknown};
+        use apelora_status::condition::ServerState::{Offline, Unknown};
         assert_eq!(status::health_text(Unknown, Some("ok")).unwrap(), "was ok");
-        assert_eq!(status::health_text(Silent, Some("ok")).unwrap(), "ok");
+        assert_eq!(status::health_text(Offline, Some("ok")).unwrap(), "ok");
     }
 
     #[test]

@@ -88,6 +88,7 @@ fn summary(detail: &MemberDetail) -> String {
         ("status", status_text(member)),
         ("last BMC reading", bmc),
     ];
+    rows.extend(super::member::lock_texts(member).into_iter().map(|lock| ("power lock", lock)));
     if let Some(record) = detail.records.first() {
         let label = match record.way() {
             Way::PowerOff => "last power-off",
@@ -97,7 +98,7 @@ fn summary(detail: &MemberDetail) -> String {
     }
     let mut text = format!("{}\n\n", printable(&detail.leader.sentence));
     text.push_str(&format!("You are about to confirm that {name} is off.\n\n"));
-    text.push_str(&format!("{name}: {}.\n", printable(&member.condition.sentence)));
+    text.push_str(&format!("{name}: {}.\n", printable(&member.condition.brief)));
     if let Some(power) = running_power(member) {
         let state = printable(&power.state.to_string()).to_uppercase();
         text.push_str(&format!("ITS BMC READS {state} ({}).\n", ago(power.age_secs)));

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use apelora_client::api::{Condition, Level, Member, Members, Status};
-use apelora_status::condition::MemberState;
+use apelora_client::api::{Condition, Level, Member, Members, ServerState, Status};
+use apelora_fencing::cluster_view::ListedStatus;
 
 use super::{member_work, network_lease, status};
 use crate::printable::printable;
@@ -30,13 +30,18 @@ pub(super) fn render(list: &Members, status: &Status, max_width: Option<usize>) 
     parts.extend(list.leader.problem.as_ref().map(|errors| format!("Errors: {}", printable(errors))));
     parts
         .extend((!status.servers.is_empty()).then(|| status::server_table(&status.servers, true, max_width)));
-    // A healthy member is listed too if its sentence says more, as for one that is Blocked.
-    let says_more = |member: &&Member| member.condition.sentence != MemberState::Healthy.as_str();
+    let says_more = |member: &&Member| {
+        let Condition { state, reason, needs_person, .. } = &member.condition;
+        *state != ServerState::Online
+            || reason.is_some()
+            || *needs_person
+            || member.status != Some(ListedStatus::Online)
+    };
     // The heading must not contradict the headline, which allows a passing problem some time.
     let (urgent, others): (Vec<_>, Vec<_>) = groups(list.members.iter().filter(says_more))
         .into_iter()
         .partition(|group| status.needs_person && group.condition.needs_person);
-    let describe = |group: &Group<'_>| format!("{}: {}.", group.members.join(", "), group.condition.sentence);
+    let describe = |group: &Group<'_>| format!("{}: {}", group.members.join(", "), group.condition.sentence);
     let locks = list.members.iter().flat_map(|member| {
         member_work::describe_work_locks(member).map(|lock| format!("{} {lock}", member.name))
     });

@@ -7,7 +7,7 @@ use apelora_client::api::{
     Activity, Advice, Finding, HoldSummary, Instances, Level, ServerStatus, Severity, Status, SummaryItem,
 };
 use apelora_client::{Client, ClientError};
-use apelora_status::condition::MemberState;
+use apelora_status::condition::ServerState;
 use apelora_status::upkeep::DatabaseOutage;
 
 use super::api_client;
@@ -185,17 +185,17 @@ fn hold_table(holds: &HoldSummary, max_width: Option<usize>) -> Option<String> {
 }
 
 /// Formats the hardware health. An outdated report leaves the state unknown, and its health may no longer hold.
-pub(super) fn health_text(state: MemberState, health: Option<impl ToString>) -> Option<String> {
+pub(super) fn health_text(state: ServerState, health: Option<impl ToString>) -> Option<String> {
     let health = health?.to_string();
-    Some(if state == MemberState::Unknown { format!("was {health}") } else { health })
+    Some(if state == ServerState::Unknown { format!("was {health}") } else { health })
 }
 
 /// Formats one row for each server. With `shows_causes`, it says why a server is not protected.
 pub(super) fn server_table(servers: &[ServerStatus], shows_causes: bool, max_width: Option<usize>) -> String {
     let table = Table::new(servers)
         .column("Server", Fit::Full, |server| &server.name)
-        .column("State", Fit::Full, |server| server.shown_state.label())
-        .coloured(|server| server.shown_state.severity())
+        .column("State", Fit::Full, |server| server.state.label())
+        .coloured(|server| server.state.severity())
         .column("Instances", Fit::Full, |server| server.instances);
     let table = match servers.iter().any(|server| server.health.is_some()) {
         true => {

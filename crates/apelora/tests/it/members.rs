@@ -19,12 +19,13 @@ use apelora_fencing::write::{
 };
 use apelora_fencing::{BootTime, Clock, Limits, MemberName, World, Write, decide};
 use apelora_leader::supervisor::{Absence, Retries};
-use apelora_status::document::PlanKind;
+use apelora_status::condition::{Cause, Condition};
 use apelora_status::document::{
-    CheckStatus, GuardStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus,
-    PassStatus, PowerStatus, StatusDocument,
+    CheckStatus, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus, PowerStatus, StatusDocument,
 };
-use apelora_status::text::{Describe as _, ReasonText as _};
+use apelora_status::instance::InstanceStatus;
+use apelora_status::instance::PlanKind;
+use apelora_status::text::ReasonText as _;
 use apelora_store::{DatabaseUrl, LeaderConfig, LeaderHandle, Store, StoreConfig};
 use serde_json::{Value, json};
 
@@ -83,8 +84,7 @@ fn report(age: Duration) -> StatusDocument {
     };
     let decision = decide(&world, &Limits::PRODUCTION);
     let status = |verdict: &Verdict| {
-        let guards: Vec<GuardStatus> = verdict.findings.iter().map(Into::into).collect();
-        let status = json!({"member": verdict.member, "condition": apelora_status::condition::Condition::outdated(None, None), "action": verdict.action, "sentence": verdict.describe(), "guards": guards, "answers": false, "instances": [], "was_sent_power_off": false});
+        let status = json!({"member": verdict.member, "condition": Condition::from(Cause::Healthy), "action": verdict.action, "guards": verdict.findings, "answers": false, "instances": [], "was_sent_power_off": false});
         serde_json::from_value(status).unwrap()
     };
     let mut members: Vec<MemberStatus> = decision.verdicts.iter().map(status).collect();
@@ -93,22 +93,7 @@ fn report(age: Duration) -> StatusDocument {
         reason: Some(ReasonCode::BmcUnreachable),
         detail: "no route".to_owned(),
     });
-    members[1].instances = vec![InstanceStatus {
-        needs_person: false,
-        project: "default".to_owned(),
-        name: "mail".to_owned(),
-        plan: PlanKind::Restart,
-        target: Some("s4".into()),
-        step: None,
-        sentence: "It restarts on s4.".to_owned(),
-        location: None,
-        activity: None,
-        stays_because: None,
-        is_left_stopped: false,
-        is_exempt: false,
-        waits_because: None,
-        valve_gap: None,
-    }];
+    members[1].instances = vec![InstanceStatus::new("default", "mail", PlanKind::Restart, Some("s4".into()))];
     for (member, facts) in members.iter_mut().zip(&world.members) {
         let situation = Situation {
             has_storage_lease: false,
@@ -130,9 +115,8 @@ fn report(age: Duration) -> StatusDocument {
             obstacle: None,
             instances: &member.instances,
             check: member.check.as_ref(),
-            lock: None,
+            reboot: None,
             dry_run: false,
-            now: Duration::ZERO,
         };
         member.condition = situation.condition();
     }

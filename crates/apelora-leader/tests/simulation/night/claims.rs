@@ -4,6 +4,7 @@
 //! what each code asserts, whatever its words are.
 
 mod checks;
+pub(super) mod consistency;
 mod findings;
 mod remedies;
 mod world;
@@ -108,6 +109,7 @@ impl<'a> Said<'a> {
 
 impl Claims {
     pub(super) fn check(&mut self, night: &mut Night, status: &Status) {
+        consistency::check(night, status);
         for (n, server) in night.site.servers.iter().enumerate() {
             let is_alive = server.heartbeat + night.site.offline_after / 2 >= night.now && server.powered;
             if is_alive && !has_open_record(night, n) {

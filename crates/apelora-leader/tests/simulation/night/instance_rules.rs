@@ -8,11 +8,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use apelora_api::Condition;
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::recovery::RestartStep;
 use apelora_leader::recovery::{RecoveryEvent, RestartKey};
-use apelora_status::condition::Condition;
-use apelora_status::document::InstanceStatus;
+use apelora_status::instance::InstanceStatus;
 
 use super::excuses::Excuse;
 use super::instances::{Guest, Workload};
@@ -305,9 +305,9 @@ impl Night {
     /// Returns the leader's condition and instances of member `n`, as the status document has them.
     pub(super) fn status(&self, w: usize, n: usize) -> Option<(Condition, Vec<InstanceStatus>)> {
         let (worker, name) = (&self.workers[w], &self.site.servers[n].name);
-        let at = (self.boot(w), ms(self.now));
+        let at = self.boot(w);
         let status = worker.status.member(at, worker.supervisor.as_ref()?, &worker.recovery, name)?;
-        Some((status.condition, status.instances))
+        Some((Condition::new(name, &status.condition, &status.instances), status.instances))
     }
 
     pub(super) fn leader(&self) -> Option<usize> {
@@ -411,7 +411,7 @@ impl Night {
         down.retain(|g| self.site.is_readable(self.now) || !is_called(g));
         let describe = |g: usize| {
             let said: Vec<_> =
-                listings(g).map(|(_, condition, status)| (&condition.sentence, &status.sentence)).collect();
+                listings(g).map(|(_, condition, status)| (&condition.sentence, status.sentence())).collect();
             format!("{} on s{:02}: {said:?}", self.guests.all[g].id, self.guests.all[g].location)
         };
         Some(down.into_iter().map(describe).collect())

@@ -3,10 +3,10 @@
 //! Each incident is played with several seeds, on five servers with real timings and without random faults.
 //! The invariants of the random nights must hold too.
 
+use apelora_api::Condition;
 use apelora_fencing::cluster_view::EvacuationStatus;
 use apelora_fencing::write::CheckFinding;
 use apelora_fencing::{Limits, ReasonCode};
-use apelora_status::condition::{Condition, MemberState};
 
 use super::instances::Workload;
 use super::rng::Rng;
@@ -25,6 +25,7 @@ mod network_lease;
 mod no_restart;
 mod planned_work;
 mod rare_chains;
+mod screens;
 mod takeover;
 mod unread;
 mod unseen_boot;
@@ -155,7 +156,7 @@ fn a_server_whose_daemon_restarts_is_left_on_and_a_person_is_told() {
             it.during(300, |it| it.is_spared() && it.needs_person());
             it.fault(Fault::Daemon(Daemon::Away, 200_000));
             it.during(400, Incident::is_spared);
-            assert_eq!(it.condition().state, MemberState::Healthy);
+            assert_eq!(it.condition().code, "healthy");
         },
     );
 }
@@ -392,7 +393,7 @@ fn a_member_that_loses_power_in_an_evacuation_is_proven_off_by_its_readings() {
                 it.wait(30);
                 it.0.guests.no_targets_until = it.0.now + if leader_dies { 150_000 } else { 0 };
                 it.fault(Fault::PowerLoss { with_bmc: false });
-                it.within(25, |it| it.condition().state == MemberState::Silent);
+                it.within(25, |it| it.condition().code == "silent");
                 it.during(35, Incident::nothing_started);
                 if leader_dies {
                     it.wait(60);
@@ -436,14 +437,14 @@ fn what_an_evacuation_stopped_stays_stopped_until_the_lock_of_its_fenced_server_
             it.during(200, |it| !it.needs_person());
             it.victim_mut().bmc_away_until = 0;
             it.during(300, |it| it.nothing_started() && !it.needs_person());
-            assert_eq!(it.condition().state, MemberState::ProvenOff);
+            assert_eq!(it.condition().code, "proven_off");
             it.0.store.set_power_locked(&it.victim().name.clone(), false);
             it.within(30, |it| !it.nothing_started());
             // The member's own answer ends the proof, even if its BMC cannot be read.
             it.fault(Fault::Return);
             it.wait(1);
             it.fault(Fault::BmcAway(END));
-            it.within(320, |it| it.condition().state == MemberState::Evacuated);
+            it.within(320, |it| it.condition().code == "evacuated");
         },
     );
 }
@@ -465,7 +466,7 @@ fn a_planned_reboot_of_another_member_is_no_outage() {
                     it.within(LATE_PORT + 10, Incident::is_switched_off);
                 } else {
                     it.during(600, Incident::is_spared);
-                    assert!(it.needs_person() && it.condition().state == MemberState::Booting);
+                    assert!(it.needs_person() && it.condition().code == "booting");
                 }
             },
         );

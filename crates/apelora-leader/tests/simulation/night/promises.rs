@@ -17,7 +17,6 @@ use apelora_fencing::ProofKind;
 use apelora_fencing::cluster_view::Healing;
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::stored_rows::MemberColumns;
-use apelora_status::condition::MemberState;
 use apelora_status::forecast::Doubt;
 
 use super::excuses::{self, Excuse};

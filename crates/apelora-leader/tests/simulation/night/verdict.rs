@@ -14,7 +14,6 @@ use apelora_status::leader_rows::{LeaseState, PublishedDocument, StatusRow};
 use apelora_status::worker_report::{Host, REPORT_LIFETIME, WorkerReport};
 use apelora_verdict::{Snapshot, StoredCluster, verdict};
 
-use super::site::ms;
 use super::workers::{Action, Answer, Night};
 
 /// How long a new leader that has not loaded the instances leaves its predecessor's document in place, in milliseconds.
@@ -96,7 +95,7 @@ impl Night {
             {
                 let document = StatusDocument {
                     worker: format!("w{w}"),
-                    ..worker.status.build((self.boot(w), ms(self.now)), supervisor, &worker.recovery)
+                    ..worker.status.build(self.boot(w), supervisor, &worker.recovery)
                 };
                 published.status =
                     Some(PublishedStatus { at, holder: worker.holder, epoch: worker.epoch, document });
@@ -130,6 +129,7 @@ impl Night {
         let reports = published.reports.iter().filter(|(_, (at, _))| now.abs_diff(*at) <= REPORT_LIFETIME);
         StoredCluster {
             members: self.store.read(now).members,
+            confirmed_by: BTreeMap::new(),
             lease: LeaseState {
                 holder: lease.holder,
                 host: String::new(),

@@ -4,7 +4,6 @@ use std::cell::{OnceCell, RefCell};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use apelora_explain::situation::PowerLock;
 use apelora_explain::status_builder::{PassNotes, StatusBuilder};
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{SendAnswer, SendPermit, SendReport};
@@ -547,10 +546,7 @@ impl Night {
                     fresh_id: RecordId(Uuid::from_u128(self.ids)),
                 };
                 self.invariants.on_pass(w, self.now, &pass, boot.since(requested_at));
-                let locked = self.store.members.iter().filter(|(_, row)| row.power_locked);
-                let lock = PowerLock { set_by: "operator".to_owned(), reason: None, since: ms(0) };
-                let power_locks = locked.map(|(name, _)| (name.clone(), lock.clone())).collect();
-                self.workers[w].status.record_pass(&pass, PassNotes { power_locks, ..PassNotes::default() });
+                self.workers[w].status.record_pass(&pass, PassNotes::default());
                 self.deliver(w, Event::Pass(Box::new(pass)));
                 self.store_sample(w);
                 if self.is_single_fault {

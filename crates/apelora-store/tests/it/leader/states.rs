@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use apelora_status::condition::MemberState;
-use apelora_status::condition::MemberState::{Healthy, Locked, Silent};
+use apelora_status::condition::Cause::{self, Healthy, Late, Unreadable};
+use apelora_status::condition::Condition;
 use apelora_store::{LeaderHandle, Store};
 use serde_json::json;
 
@@ -12,11 +12,11 @@ use crate::lab::SharedLab;
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
-async fn publish(leader: &LeaderHandle, members: &[(&str, MemberState)]) {
-    let member = |(name, state): &(&str, MemberState)| {
+async fn publish(leader: &LeaderHandle, members: &[(&str, Cause)]) {
+    let member = |(name, state): &(&str, Cause)| {
         json!({
-            "member": name, "action": "refuse", "sentence": "", "guards": [], "check": null, "answers": false, "instances": [],
-            "condition": apelora_status::condition::Condition::new(*state, String::new()),
+            "member": name, "action": "refuse", "guards": [], "check": null, "answers": false, "instances": [],
+            "condition": Condition::from(state.clone()),
         })
     };
     let document = json!({
@@ -29,7 +29,7 @@ async fn publish(leader: &LeaderHandle, members: &[(&str, MemberState)]) {
 }
 
 /// Returns the recorded member states, each with the member's name and whether it is the current state.
-async fn states(store: &Store) -> Vec<(String, MemberState, bool)> {
+async fn states(store: &Store) -> Vec<(String, String, bool)> {
     let states = store.member_states(None, DAY).await.unwrap();
     states.into_iter().map(|past| (past.member.to_string(), past.state, past.ended_ago.is_none())).collect()
 }
@@ -39,31 +39,32 @@ on_every_engine!(
     async fn a_row_is_written_for_each_change_and_kept_for_a_day(lab: SharedLab) {
         let store = lab.store().await;
         let leader = lead(&store).await;
-        let state = |member: &str, state, lasts| (member.to_owned(), state, lasts);
+        let state = |member: &str, state: &str, lasts| (member.to_owned(), state.to_owned(), lasts);
         publish(&leader, &[("a", Healthy), ("b", Healthy)]).await;
         publish(&leader, &[("a", Healthy), ("b", Healthy)]).await;
-        assert_eq!(states(&store).await, [state("a", Healthy, true), state("b", Healthy, true)]);
-        publish(&leader, &[("a", Silent), ("b", Healthy)]).await;
+        assert_eq!(states(&store).await, [state("a", "healthy", true), state("b", "healthy", true)]);
+        publish(&leader, &[("a", Late), ("b", Healthy)]).await;
         // A new leader does not know the members yet.
         leader.publish("{}").await.unwrap();
         publish(&leader, &[]).await;
-        let expected = [state("a", Healthy, false), state("b", Healthy, true), state("a", Silent, true)];
+        let expected =
+            [state("a", "healthy", false), state("b", "healthy", true), state("a", "silent", true)];
         assert_eq!(states(&store).await, expected);
         let of_b = store.member_states(Some(&"b".into()), DAY).await.unwrap();
         assert_eq!(of_b.len(), 1);
 
         // `b` left the cluster.
-        publish(&leader, &[("a", Silent)]).await;
-        assert_eq!(states(&store).await[1], state("b", Healthy, false));
+        publish(&leader, &[("a", Late)]).await;
+        assert_eq!(states(&store).await[1], state("b", "healthy", false));
         drop(leader);
 
         // No status is published for two days, so it is unknown how long the states lasted.
         store.shift_clock(2 * DAY);
         let leader = lead(&store).await;
-        publish(&leader, &[("a", Silent)]).await;
-        assert_eq!(states(&store).await, [state("a", Silent, true)]);
+        publish(&leader, &[("a", Late)]).await;
+        assert_eq!(states(&store).await, [state("a", "silent", true)]);
         assert!(store.member_states(None, DAY).await.unwrap()[0].started_ago < DAY);
-        publish(&leader, &[("a", Locked)]).await;
+        publish(&leader, &[("a", Unreadable)]).await;
         assert_eq!(
             lab.number("SELECT COUNT(*) FROM apelora_member_state").await,
             2,

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use apelora_explain::situation::PowerLock;
 use apelora_fencing::cluster_view::{
     ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, MemberReport,
     NewConnection, SecondView, ViewError,
@@ -188,10 +187,6 @@ impl DatabaseReader for Arc<FakeDatabase> {
             Ok(self.store.lock().unwrap().read(self.now()))
         }
         .boxed()
-    }
-
-    fn power_locks<'a>(&'a self, _stored: &'a StoredState) -> BoxFuture<'a, BTreeMap<MemberName, PowerLock>> {
-        async move { BTreeMap::new() }.boxed()
     }
 
     fn restarts(&self) -> ReadFuture<'_, Vec<StoredRestart>> {

@@ -53,7 +53,7 @@ async fn the_status_row_tells_every_member_every_guard_and_the_map() {
     wait_secs(70).await;
     let row = harness.status();
     let s3 = row.members.iter().find(|m| m.member.as_str() == "s3").unwrap();
-    assert!(s3.guards.iter().any(|g| g.reason.map(ReasonCode::as_str) == Some("already_fenced")), "{s3:?}");
+    assert!(s3.guards.iter().any(|g| g.refusal.map(ReasonCode::as_str) == Some("already_fenced")), "{s3:?}");
     drop(worker);
 }
 

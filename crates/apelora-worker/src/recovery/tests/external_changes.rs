@@ -345,12 +345,11 @@ async fn a_member_that_was_back_for_a_moment_holds_its_restarts_until_a_person_s
             messages.iter().any(|message| message.contains("was seen alive after it was fenced")),
             "{messages:?}"
         );
-        let status = lab.harness.status();
-        let condition = status.members.iter().find(|m| m.member.as_str() == "s3").unwrap().condition.clone();
+        let condition = lab.condition("s3");
         assert!(condition.needs_person, "{condition:?}");
         assert!(
             messages.iter().any(|message| condition
-                .sentence
+                .brief
                 .ends_with(message.split_once(" waits: ").unwrap().1.trim_end_matches('.'))),
             "{condition:?}"
         );

@@ -27,7 +27,7 @@ async fn a_start_is_tried_until_the_storage_lets_the_dead_host_go() {
     assert_eq!(row.step, RestartStep::Starting);
     assert!(row.detail.describe().contains("lvchange"), "{}", row.detail.describe());
     wait_secs(6).await;
-    let sentence = lab.instance_status("s3", "default", "db").sentence;
+    let sentence = lab.instance_status("s3", "default", "db").sentence();
     assert!(sentence.contains("Failed attempts") && sentence.contains("lvchange"), "{sentence}");
     lab.wait_ended(300, 1).await;
     lab.assert_restarted("default", "db", "s3");

@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use apelora_api::Condition;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::recovery::{RecoveryRow, RestartStep};
 use apelora_fencing::{Clock, MemberName};
 use apelora_http::{Cause, ClientIdentity, Dial, Dialed, Dialing, Endpoint};
 use apelora_lab::https::TlsIdentity;
 use apelora_lab::incus::{self, ClusterPlan, EventKind, InstancePlan, ReportedUptime};
-use apelora_status::condition::Condition;
-use apelora_status::document::InstanceStatus;
+use apelora_status::instance::InstanceStatus;
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
 use tokio::task::AbortHandle;
@@ -227,7 +227,8 @@ impl RecoveryHarness {
     /// Returns a member's condition in the status document.
     pub(super) fn condition(&self, member: &str) -> Condition {
         let members = self.harness.status().members;
-        members.into_iter().find(|status| status.member.as_str() == member).unwrap().condition
+        let status = members.into_iter().find(|status| status.member.as_str() == member).unwrap();
+        Condition::new(&status.member, &status.condition, &status.instances)
     }
 
     /// Returns an instance's entry in the status document.

@@ -155,7 +155,7 @@ async fn an_instance_with_an_unforeseen_backup_stays_after_one_refused_move() {
     lab.wait_needs_person(20, "saved").await;
     wait_secs(90).await;
     assert_eq!((lab.row("default", "saved").step, lab.asked_targets("saved").len()), (RestartStep::Stays, 1));
-    assert!(lab.instance_status(FAILED, "default", "saved").sentence.contains("backups"));
+    assert!(lab.instance_status(FAILED, "default", "saved").sentence().contains("backups"));
     lab.assert_left_in_place("saved");
 }
 

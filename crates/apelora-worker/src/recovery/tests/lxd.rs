@@ -127,7 +127,7 @@ async fn an_instance_with_an_unforeseen_backup_is_asked_for_once_and_stays() {
     lab.wait_needs_person(30, "db").await;
     wait_secs(400).await;
     assert_eq!(lab.asked_targets("db").len(), 1);
-    assert!(lab.instance_status(FAILED, "default", "db").sentence.contains("backups"));
+    assert!(lab.instance_status(FAILED, "default", "db").sentence().contains("backups"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -90,7 +90,7 @@ async fn the_last_room_goes_to_the_higher_priority_and_the_other_vm_waits_for_mo
     assert_eq!(lab.wait_running(20, "urgent").await, "s1");
     lab.wait_needs_person(20, "big").await;
     lab.assert_left_in_place("big");
-    assert!(lab.instance_status(FAILED, "default", "big").sentence.contains("enough free memory"));
+    assert!(lab.instance_status(FAILED, "default", "big").sentence().contains("enough free memory"));
     lab.make_emptiest("s4");
     assert_eq!(lab.wait_running(40, "big").await, "s4");
 }

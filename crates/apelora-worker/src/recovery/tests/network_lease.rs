@@ -212,7 +212,7 @@ async fn a_broken_roster_is_reported_once_and_one_that_is_off_counts_as_none() {
     let mut worker = it.start_and_arm().await;
     *it.agents.file.lock().unwrap() = Err("it is torn".into());
     wait_secs(30).await;
-    assert!(it.lab.harness.status().roster_problem.unwrap().ends_with("it is torn."));
+    assert!(it.lab.harness.status().roster_problem.unwrap().ends_with("it is torn"));
     *it.agents.file.lock().unwrap() =
         Ok(Some(Roster { phase: Phase::Off, ..it.agents.agents.roster().clone() }));
     wait_secs(15).await;

@@ -43,7 +43,7 @@ async fn an_instance_stays_if_its_bridge_is_unmanaged_or_missing_on_the_answerin
     lab.wait_running(20, "web").await;
     for name in ["host", "missing"] {
         lab.assert_left_in_place(name);
-        assert!(lab.instance_status("s3", "default", name).sentence.contains("device"), "{name}");
+        assert!(lab.instance_status("s3", "default", name).sentence().contains("device"), "{name}");
     }
 }
 

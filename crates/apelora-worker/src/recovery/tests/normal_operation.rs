@@ -4,7 +4,7 @@ use apelora_fencing::MemberName;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::StayReason;
 use apelora_lab::incus::InstancePlan;
-use apelora_status::document::PlanKind;
+use apelora_status::instance::PlanKind;
 use apelora_status::text::{Describe as _, StayText as _};
 
 use super::harness::{RecoveryHarness, plan};
@@ -18,8 +18,8 @@ async fn what_a_crashed_member_ran_runs_elsewhere_exactly_once() {
     wait_secs(35).await;
     let beforehand = lab.instance_status("s3", "default", "db");
     assert_eq!(beforehand.plan, PlanKind::Restart);
-    assert!(beforehand.target.is_some_and(|target| target.as_str() != "s3"));
-    assert!(beforehand.sentence.starts_with("It would be moved to "), "{}", beforehand.sentence);
+    assert!(beforehand.target.as_ref().is_some_and(|target| target.as_str() != "s3"));
+    assert!(beforehand.sentence().starts_with("It would be moved to "), "{}", beforehand.sentence());
     lab.fence("s3").await;
     assert_eq!(lab.running_on("default", "db"), [""; 0]);
     lab.wait_ended(60, 2).await;
@@ -33,7 +33,7 @@ async fn what_a_crashed_member_ran_runs_elsewhere_exactly_once() {
     assert_ne!(targets[0], targets[1], "spread");
     wait_secs(11).await;
     let afterwards = lab.instance_status("s3", "default", "db");
-    assert!(afterwards.sentence.starts_with("It runs on s"), "{}", afterwards.sentence);
+    assert!(afterwards.sentence().starts_with("It runs on s"), "{}", afterwards.sentence());
     let kinds = worker.notice_kinds();
     let order = ["fenced", "moved", "started", "recovered"];
     let positions: Vec<_> = order.iter().map(|w| kinds.iter().position(|x| x == w).expect(w)).collect();
@@ -93,7 +93,7 @@ async fn what_is_tied_to_its_server_stays_and_says_why() {
         (RestartStep::Planned, None, StayReason::NoRoom.sentence())
     );
     wait_secs(15).await;
-    assert!(lab.instance_status("s3", "default", "huge").sentence.contains("enough free memory"));
+    assert!(lab.instance_status("s3", "default", "huge").sentence().contains("enough free memory"));
     let noted = lab.harness.database.restart_log.lock().unwrap().clone();
     let condition = lab.condition("s3");
     assert!(

@@ -74,9 +74,12 @@ impl RecoveryHarness {
         let mut lines = Vec::new();
         for member in self.harness.status().members {
             let condition = &member.condition;
-            lines.push(format!("{}: {} ({})", member.member, condition.sentence, condition.needs_person));
+            lines.push(format!("{}: {} ({})", member.member, member.sentence(), condition.needs_person));
             lines.extend(
-                member.instances.iter().map(|instance| format!("  {}: {}", instance.name, instance.sentence)),
+                member
+                    .instances
+                    .iter()
+                    .map(|instance| format!("  {}: {}", instance.name, instance.sentence())),
             );
         }
         let events = self.cluster.events();

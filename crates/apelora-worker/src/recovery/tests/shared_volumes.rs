@@ -74,7 +74,7 @@ async fn on_linstor_a_block_volume_ties_instances_together_and_an_iso_does_not()
     let _worker = lab.start_and_fence().await;
     lab.wait_running(20, "installs").await;
     let stays = lab.instance_status(FAILED, "default", "writes");
-    assert!(stays.needs_person && stays.sentence.contains("shares a volume"), "{stays:?}");
+    assert!(stays.needs_person && stays.sentence().contains("shares a volume"), "{stays:?}");
     lab.assert_left_in_place("writes");
 }
 
@@ -86,7 +86,7 @@ async fn if_one_instance_of_a_shared_volume_must_stay_all_stay() {
     lab.cut_power(FAILED).await;
     lab.wait_needs_person(20, "free").await;
     lab.assert_left_in_place("free");
-    assert!(lab.instance_status(FAILED, "default", "free").sentence.contains("shares a volume"));
+    assert!(lab.instance_status(FAILED, "default", "free").sentence().contains("shares a volume"));
 }
 
 #[tokio::test(start_paused = true)]

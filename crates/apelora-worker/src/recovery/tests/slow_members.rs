@@ -184,6 +184,6 @@ async fn the_groups_of_a_project_still_count_while_the_projects_cannot_be_read()
     let _worker = lab.start_settled_worker().await;
     lab.cluster.set_request_fault("projects", Some(RequestFault::Fails));
     wait_secs(100).await;
-    let sentence = lab.instance_status(FAILED, "default", "db").sentence;
+    let sentence = lab.instance_status(FAILED, "default", "db").sentence();
     assert!(sentence.contains("restricted.cluster.groups"), "{sentence}");
 }

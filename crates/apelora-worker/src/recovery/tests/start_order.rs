@@ -207,7 +207,7 @@ async fn the_status_of_a_large_cluster_follows_a_failover() {
     let others = (0..200).map(|number| plan(&format!("other{number}"), SURVIVORS[number % SURVIVORS.len()]));
     let lab = RecoveryHarness::new(&Vec::from_iter(others.chain([container("web")]))).await;
     let _worker = lab.start_settled_worker().await;
-    assert!(lab.instance_status(FAILED, "default", "web").sentence.starts_with("It would be moved to "));
+    assert!(lab.instance_status(FAILED, "default", "web").sentence().starts_with("It would be moved to "));
     lab.fence(FAILED).await;
     lab.wait_ended(60, 1).await;
     wait_secs(10).await;

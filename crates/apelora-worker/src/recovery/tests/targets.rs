@@ -49,7 +49,7 @@ async fn a_project_that_blocks_targeting_is_named_and_restarts_once_it_allows_it
     let _worker = lab.start_and_fence().await;
     lab.wait_needs_person(40, "db").await;
     wait_secs(11).await;
-    let sentence = lab.instance_status(FAILED, "default", "db").sentence;
+    let sentence = lab.instance_status(FAILED, "default", "db").sentence();
     assert!(sentence.contains("restricted.cluster.target"), "{sentence}");
     lab.cluster.set_project_config("default", "restricted.cluster.target", "allow");
     lab.wait_running(330, "db").await;
@@ -85,7 +85,7 @@ async fn an_instance_that_all_members_refuse_is_named_and_restarts_once_one_acce
     let _worker = lab.start_and_fence().await;
     lab.wait_needs_person(30, "web").await;
     assert_eq!(lab.asked_targets("web"), SURVIVORS);
-    let sentence = lab.instance_status(FAILED, "default", "web").sentence;
+    let sentence = lab.instance_status(FAILED, "default", "web").sentence();
     assert!(sentence.contains("takes no instances"), "{sentence}");
     lab.cluster.clear_placement_rules();
     lab.wait_running(330, "web").await;
@@ -163,6 +163,6 @@ async fn an_instance_that_starts_nowhere_is_named_with_the_error() {
     let _worker = lab.start_and_fence().await;
     lab.wait_needs_person(330, "db").await;
     assert_eq!(lab.asked_targets("db")[..4], SURVIVORS);
-    let sentence = lab.instance_status(FAILED, "default", "db").sentence;
+    let sentence = lab.instance_status(FAILED, "default", "db").sentence();
     assert!(sentence.contains("Network is unavailable"), "{sentence}");
 }

@@ -6,7 +6,7 @@ use apelora_client::api::{Member, WorkSafety};
 use apelora_client::{Client, ClientError};
 use apelora_fencing::MemberName;
 use apelora_fencing::recovery::InstanceId;
-use apelora_status::condition::MemberState;
+use apelora_status::condition::ServerState;
 use apelora_status::foreign_text::shell_quote;
 use apelora_verdict::evacuation::{Prediction, RoomPlan, Survey, Whereabouts, avoidable};
 use apelora_worker::IncusConfig;
@@ -283,14 +283,12 @@ fn silent_outlook(member: &Member) -> String {
     let condition = &member.condition;
     let restart = "Apelora is about to restart its instances on other servers, and a lock would hold up the power-off \
          for that.";
-    let is_due = condition.state == MemberState::BeingSwitchedOff
-        || (condition.state == MemberState::Silent && condition.will_be_switched_off);
     match condition.state {
-        MemberState::Healthy => format!("If it is protected and stays offline, {restart}"),
-        _ if is_due => restart.to_owned(),
+        ServerState::Online => format!("If it is protected and stays offline, {restart}"),
+        _ if condition.will_be_switched_off => restart.to_owned(),
         _ => format!(
             "Apelora says about it: {}. `apelora status` shows whether its instances restart.",
-            condition.sentence
+            condition.brief
         ),
     }
 }

@@ -144,7 +144,8 @@ pub(super) fn run(args: WorkStopArgs, environment: EnvVars) -> Result<(), Comman
 fn outlook(MemberDetail { member, leader, .. }: &MemberDetail) -> String {
     if member.is_shutting_down() && member.has_failed() {
         return format!(
-            "It shut down cleanly, and stays on until it has had time to boot. If it hangs: `apelora member end-boot {}`.",
+            "It shut down cleanly, and is not listed as online yet. It is not powered off during its boot time. If it \
+             hangs: `apelora member end-boot {}`.",
             shell_quote(&member.name)
         );
     }

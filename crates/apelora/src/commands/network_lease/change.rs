@@ -11,7 +11,7 @@ use apelora_lease::change::{self, Cause, Facts, Step, Wanted};
 use apelora_lease::{BARRED_REBOOT, LEASE, Phase, Roster, Round, roster};
 use apelora_sharing::{HostReport, Key};
 use apelora_status::Product;
-use apelora_status::condition::MemberState;
+use apelora_status::condition::ServerState;
 use apelora_status::text::Describe as _;
 
 use super::layout::{Layout, address_of, moved_hosts};
@@ -200,9 +200,9 @@ fn announce(wanted: &Layout, phase: Phase) -> Result<(), CommandError> {
 fn is_in_recovery(member: &Member) -> bool {
     member.in_progress.is_some()
         || match member.condition.state {
-            MemberState::BeingSwitchedOff | MemberState::RestartingElsewhere => true,
-            MemberState::Unknown => member.fenced,
-            _ => false,
+            ServerState::BeingFenced => true,
+            ServerState::Unknown => member.fenced,
+            _ => member.condition.failing_over,
         }
 }
 

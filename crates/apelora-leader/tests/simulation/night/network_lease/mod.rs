@@ -34,7 +34,7 @@ use super::NEVER;
 use super::rng::Rng;
 use super::script::stop_workers_on;
 use super::server::Partition;
-use super::site::{REPLACEMENT, ms};
+use super::site::REPLACEMENT;
 use super::workers::{Action, Answer, Night};
 
 /// The time between two turns of the agents' loops. All times are in milliseconds.
@@ -123,7 +123,7 @@ impl Night {
     /// What the leader says about server `n`.
     pub(super) fn member_status(&self, n: usize) -> Option<MemberStatus> {
         let w = self.leader()?;
-        let (worker, at) = (&self.workers[w], (self.boot(w), ms(self.now)));
+        let (worker, at) = (&self.workers[w], self.boot(w));
         let name = &self.site.servers[n].name;
         worker.status.member(at, worker.supervisor.as_ref()?, &worker.recovery, name)
     }

@@ -3,7 +3,7 @@
 use apelora_fencing::ReasonCode;
 use apelora_status::text::ReasonText as _;
 
-use super::{END, FENCED_IN, Fault, Incident, MemberState, Site, VICTIM, ms, play};
+use super::{END, FENCED_IN, Fault, Incident, Site, VICTIM, play};
 use crate::night::leases::DEAD_TIME;
 use crate::night::server::Watchdog;
 
@@ -19,7 +19,7 @@ impl Incident {
     }
 
     fn lock_during_the_countdown(&mut self) {
-        self.within(30, |it| it.condition().state == MemberState::Silent);
+        self.within(30, |it| it.condition().code == "silent");
         self.fault(Fault::Lock(END));
         self.within(10, |it| it.condition().sentence.contains("the lock does not prevent a failover"));
     }
@@ -27,9 +27,9 @@ impl Incident {
     /// The cause that `fence explain` gives.
     fn decision(&self) -> String {
         let leader = self.0.leader().unwrap();
-        let (worker, at) = (&self.0.workers[leader], (self.0.boot(leader), ms(self.0.now)));
+        let (worker, at) = (&self.0.workers[leader], self.0.boot(leader));
         let supervisor = worker.supervisor.as_ref().unwrap();
-        worker.status.member(at, supervisor, &worker.recovery, &self.victim().name).unwrap().sentence
+        worker.status.member(at, supervisor, &worker.recovery, &self.victim().name).unwrap().decision()
     }
 }
 

@@ -3,6 +3,8 @@
 use apelora_fencing::ProofKind;
 use apelora_fencing::storage_lease::TakeoverLimit;
 
+use apelora_status::text::Describe as _;
+
 use super::{BmcBehaviour, END, FENCED_IN, Fault, Incident, Partition, Site, VICTIM, false_proof, play};
 use crate::night::leases::DEAD_TIME;
 use crate::night::server::Watchdog;
@@ -79,7 +81,9 @@ fn an_old_sanlock_is_named_by_day_and_the_restarts_wait() {
     };
     play(set_up, |it| {
         let leader = it.0.workers.iter().find_map(|worker| worker.supervisor.as_ref()).unwrap();
-        assert!(apelora_explain::status_builder::storage_lease_problems(leader)[0].contains("too old"));
+        assert!(
+            apelora_explain::status_builder::storage_lease_problems(leader)[0].describe().contains("too old")
+        );
         it.fault(Fault::Partition(Partition::ClusterAndWorkers));
         it.during(FENCED_IN + 100, Incident::nothing_started);
         it.within(150, Incident::is_recovered);

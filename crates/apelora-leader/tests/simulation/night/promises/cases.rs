@@ -244,15 +244,15 @@ fn a_repaired_server_counts_as_booting_before_the_end_of_its_proof_is_stored() {
         site.fault(Fault::Hang, 2);
         site.wait(300);
         site.fault(Fault::Return, 2);
-        let state = |night: &Night| night.status(night.leader().unwrap(), 2).unwrap().0.state;
-        while state(&site.night) == MemberState::ProvenOff {
+        let state = |night: &Night| night.status(night.leader().unwrap(), 2).unwrap().0.code;
+        while state(&site.night) == "proven_off" {
             site.play_until(site.night.now + 1, true);
         }
         site.night.db_stays_readable = true;
         site.fault(Fault::Database(12_000), 2);
         for _ in 0..100 {
             site.play_until(site.night.now + 100, true);
-            assert_eq!(state(&site.night), MemberState::Booting, "seed {seed}");
+            assert_eq!(state(&site.night), "booting", "seed {seed}");
         }
     }
 }

@@ -66,7 +66,7 @@ impl Stage {
             }
         };
         let clause =
-            |name: &String| Some(format!("{name}: {}", night.lease_status(self.server(name))?.clause));
+            |name: &String| Some(format!("{name}: {}", night.lease_status(self.server(name))?.clause()));
         (!servers.satisfy(holds))
             .then(|| servers.names.iter().filter_map(clause).collect::<Vec<_>>().join("; "))
     }

@@ -3,7 +3,6 @@
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::network_lease::BarFacts;
 use apelora_fencing::{Limits, ProofKind, ReasonCode};
-use apelora_status::condition::MemberState;
 
 use super::{END, Fault, Incident, LeaseFault, RESTARTED_IN, Site, VICTIM, no_bmc, play, play_armed};
 use crate::night::instances::Guest;
@@ -113,7 +112,7 @@ fn a_boot_between_the_move_and_the_start_lets_the_instance_start() {
         it.boot_victim(40_000);
         it.within(45, |it| it.valid_proof().is_none());
         it.within(120, Incident::is_recovered);
-        it.within(30, |it| it.condition().state == MemberState::Healthy);
+        it.within(30, |it| it.condition().code == "healthy");
     });
 }
 
@@ -129,7 +128,7 @@ fn a_boot_that_hears_no_peer_starts_nothing_and_is_no_double_run() {
         it.during(100, |it| it.victim().is_incus_held && it.valid_proof() == Some(ProofKind::CutOff));
         it.fault(Fault::Reconnect);
         it.during(200, |it| !it.is_warned());
-        assert_eq!(it.condition().state, MemberState::Healthy);
+        assert_eq!(it.condition().code, "healthy");
     });
 }
 
@@ -266,7 +265,7 @@ fn a_boot_after_a_long_absence_without_a_proof_gets_one_grace_period() {
             if comes_online {
                 it.victim_mut().daemon = Daemon::Up;
                 it.during(240, |it| it.bars() == 0);
-                assert_eq!(it.condition().state, MemberState::Healthy);
+                assert_eq!(it.condition().code, "healthy");
             } else {
                 it.within(60, |it| it.bars() == 1);
             }

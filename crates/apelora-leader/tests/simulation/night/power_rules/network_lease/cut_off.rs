@@ -5,7 +5,6 @@ use apelora_fencing::cluster_view::{Healing, NewConnection};
 use apelora_fencing::network_lease::{Unarmed, ValveGap};
 use apelora_fencing::stored_rows::RecordStatus;
 use apelora_fencing::{ProofKind, ReasonCode};
-use apelora_status::condition::MemberState;
 
 use super::{
     BARRED_AND_RESTARTED_IN, END, Fault, Incident, LeaseFault, RESTARTED_IN, VICTIM, has_record, median,
@@ -54,7 +53,7 @@ fn a_server_that_is_cut_off_learns_of_its_bar_and_reboots_three_minutes_later() 
         it.fault(Fault::Reconnect);
         it.during(170, |it| it.is_shut() && it.is_unarmed(Unarmed::Barred));
         it.within(25, |it| it.0.lease_rules.reboots.len() == 1);
-        it.within(320, |it| it.condition().state == MemberState::Healthy);
+        it.within(320, |it| it.condition().code == "healthy");
         assert!(it.is_recovered() && it.0.store.members[&it.victim().name].double_run.is_none());
     });
 }
@@ -157,7 +156,7 @@ fn a_permitted_bar_is_not_sent_once_the_majority_has_gone() {
     play_armed(no_bmc, |it| {
         it.0.delays = Delays::LAB;
         it.fault(DARK);
-        it.step_until(RESTARTED_IN, |it| it.condition().state == MemberState::Silent);
+        it.step_until(RESTARTED_IN, |it| it.condition().code == "silent");
         // This member's grace period ends 5 s after the victim's, so a pass is brought forward by 2 s.
         go_offline(it, 3);
         it.step_until(35, |it| has_record(it, RecordStatus::Intent));
@@ -247,9 +246,7 @@ fn a_barred_server_that_was_opened_by_hand_calls_a_person() {
         it.0.guests.placement.closed = (0..5).collect();
         it.wait(5);
         it.lease_fault(LeaseFault::OpenedByHand);
-        it.within(40, |it| {
-            it.is_unarmed(Unarmed::OutlivedBar) && it.condition().state == MemberState::Healthy
-        });
+        it.within(40, |it| it.is_unarmed(Unarmed::OutlivedBar) && it.condition().code == "healthy");
         let findings = it.0.verdict().unwrap().findings;
         assert!(findings.iter().any(|it| it.code == "outlived_bar" && it.needs_person), "{findings:#?}");
         assert!(findings.iter().all(|it| !it.sentence.contains("sends nothing")), "{findings:#?}");

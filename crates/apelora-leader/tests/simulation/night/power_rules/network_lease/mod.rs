@@ -71,7 +71,7 @@ const ARMED_IN: u64 = 20;
 
 impl Incident {
     #[track_caller]
-    fn arm(&mut self) {
+    pub(super) fn arm(&mut self) {
         let seed = self.0.rng.clone().next();
         self.0.enable_network_lease(seed);
         self.set_second_network(false);

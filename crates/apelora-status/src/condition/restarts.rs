@@ -2,11 +2,12 @@
 
 use apelora_fencing::MemberName;
 use apelora_fencing::recovery::RestartStep;
-use apelora_status::document::{Activity, InstanceStatus, PlanKind};
+
+use crate::instance::{Activity, InstanceStatus, PlanKind};
 
 /// Counts a failed member's instances by the state of their restart.
 #[derive(Debug, Default)]
-pub(super) struct RestartSummary<'a> {
+pub struct RestartSummary<'a> {
     /// The number of all its instances.
     total: usize,
     /// The number of instances that should be restarted on another member.
@@ -19,15 +20,13 @@ pub(super) struct RestartSummary<'a> {
     cannot_move: usize,
     /// Instances whose restart is not finished.
     in_progress: usize,
-    /// The unfinished restarts that need a person.
-    stuck: Vec<&'a InstanceStatus>,
     /// Instances that should run and cannot run elsewhere.
     down: Vec<&'a str>,
-    given_up: Vec<&'a str>,
 }
 
 impl<'a> RestartSummary<'a> {
-    pub(super) fn from_instances(instances: &'a [InstanceStatus]) -> Self {
+    /// Counts `instances`.
+    pub fn of(instances: &'a [InstanceStatus]) -> Self {
         let mut restarts = Self { total: instances.len(), ..Self::default() };
         for instance in instances {
             restarts.add(instance);
@@ -52,28 +51,18 @@ impl<'a> RestartSummary<'a> {
                 self.ended_since += 1;
             }
             Some(RestartStep::Done) => self.restarted += usize::from(should_restart),
-            Some(RestartStep::GaveUp | RestartStep::ProofLost) if instance.needs_person => {
-                self.given_up.push(&instance.name);
-            }
+            Some(RestartStep::GaveUp | RestartStep::ProofLost) if instance.needs_person => {}
             // Somebody else, or a later restart, has taken the instance over.
             Some(RestartStep::GaveUp | RestartStep::ProofLost) => {
                 self.to_restart -= usize::from(should_restart);
             }
-            _ => {
-                self.in_progress += 1;
-                self.stuck.extend(instance.needs_person.then_some(instance));
-            }
+            _ => self.in_progress += 1,
         }
     }
 
     /// Whether no restart is in progress.
-    pub(super) const fn is_finished(&self) -> bool {
+    pub const fn is_finished(&self) -> bool {
         self.in_progress == 0
-    }
-
-    /// Whether some instances stay down until a person acts.
-    pub(super) const fn needs_person(&self) -> bool {
-        !self.stuck.is_empty() || !self.down.is_empty() || !self.given_up.is_empty()
     }
 
     /// Describes the progress of the restarts. A member that is only cut off may be on already.
@@ -91,14 +80,6 @@ impl<'a> RestartSummary<'a> {
             0 => {}
             1 => parts.push("one instance was restarted and is not seen running now".to_owned()),
             ended => parts.push(format!("{ended} instances were restarted and are not seen running now")),
-        }
-        if let Some((first, others)) = self.given_up.split_first() {
-            let were = if others.is_empty() { "was" } else { "were" };
-            parts.push(format!("{} {were} given up", with_others(first, others.len())));
-        }
-        if let Some((first, others)) = self.stuck.split_first() {
-            let wait = if others.is_empty() { "waits" } else { "wait" };
-            parts.push(format!("{} {wait}: {}", with_others(&first.name, others.len()), clause(first)));
         }
         let progress = parts.join(", ");
         let down = match self.down.as_slice() {
@@ -139,12 +120,13 @@ impl<'a> RestartSummary<'a> {
     }
 }
 
-/// Names the instances that need a person although their member is not proven off; `None` if none does.
-pub(super) fn describe_instances_in_need(instances: &[InstanceStatus]) -> Option<String> {
-    let mut in_need = instances.iter().filter(|instance| instance.needs_person);
+/// Names the instances that require action, with the first one's sentence. The summary of a fenced server has those that stay.
+pub(super) fn describe_in_need(instances: &[InstanceStatus], is_fenced: bool) -> Option<String> {
+    let mut in_need =
+        instances.iter().filter(|it| it.needs_person && !(is_fenced && it.plan == PlanKind::Stay));
     let (first, others) = (in_need.next()?, in_need.count());
     let needs = if others == 0 { "needs" } else { "need" };
-    Some(format!("{} {needs} action: {}", with_others(&first.name, others), clause(first)))
+    Some(format!("{} {needs} action. {}", with_others(&first.name, others), first.sentence()))
 }
 
 fn with_others(first: &str, others: usize) -> String {
@@ -153,11 +135,4 @@ fn with_others(first: &str, others: usize) -> String {
         1 => format!("{first} and one other"),
         _ => format!("{first} and {others} others"),
     }
-}
-
-/// Says why the instance needs a person, as a part of a longer sentence.
-fn clause(instance: &InstanceStatus) -> String {
-    let cause = instance.waits_because.as_ref().unwrap_or(&instance.sentence).trim_end_matches('.');
-    let mut letters = cause.chars();
-    letters.next().map(|first| first.to_lowercase().chain(letters).collect()).unwrap_or_default()
 }
