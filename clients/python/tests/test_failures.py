@@ -94,3 +94,23 @@ def test_the_reference_manual_is_no_ticket(cli: Any, node: Callable[[str], str])
         done = cli.run(*command, "--ref", "manual")
         assert done.returncode == 1 and "name the nodes" in done.stderr, done.stderr
     assert {row["Result"] for row in cli(*REMOVE, *nodes, "--reason", "fans")} == {"released"}
+
+
+@pytest.mark.parametrize(("status", "code"), [(404, 0), (503, 1)])
+def test_a_repeated_release_is_confirmed_without_the_list(
+    cli: Any, node: Callable[[str], str], status: int, code: int
+) -> None:
+    send, probes = MaintenanceApi.request, []
+
+    def request(api: MaintenanceApi, url: str, method: str, **options: Any) -> requests.Response:
+        response = send(api, url, method, **options)
+        if "confirmed" in (options.get("params") or {}):
+            response.status_code = 403
+        elif method == "DELETE":
+            probes.append(response.status_code)
+            response.status_code = status
+        return response
+
+    with mock.patch.object(MaintenanceApi, "request", request):
+        cli(*REMOVE, node("n1"), "--reason", "done", code=code)
+    assert probes == [404]

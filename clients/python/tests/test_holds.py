@@ -70,7 +70,7 @@ def test_a_hold_of_somebody_else_is_not_shared(anna: Operator, ben: Operator) ->
         anna("add", "n1", *hold)
         assert anna.change("add", "n1", *hold) == ["unchanged"]
         assert ben.change("add", "n1", "n2", *hold, code=1) == ["refused", "held"]
-        assert "by anna" in ben.text("add", "n1", *hold, code=1)
+        assert "of anna" in ben.text("add", "n1", *hold, code=1)
 
 
 def test_each_technician_has_a_lock(anna: Operator, ben: Operator) -> None:
@@ -236,3 +236,17 @@ def test_hold_without_a_reference_warns_of_unset(anna: Operator) -> None:
 
     assert "`maintenance unset` can release it" in notes(*HOLD)
     assert "unset" not in notes(*HOLD, "--ref", "CHG-1") + notes("--type", "power_lock")
+
+
+def test_a_refusal_has_one_sentence_and_a_command_that_works(server: Server, tmp_path: pathlib.Path) -> None:
+    anna, ben = (Operator(server, tmp_path, name) for name in ("anna", "ben"))
+    anna("add", "n1", *HOLD, "--ref", "CHG-1")
+    [lock] = anna("add", "n2", "--type", "power_lock")
+    assert ben.text("remove", "n1", "--all", code=1).splitlines() == [
+        "nothing was released, because anna holds n1 for CHG-1; when that work is done, run:",
+        "  openstack baremetal node maintenance remove n1 --ref CHG-1",
+        "(HTTP 403)",
+    ]
+    cause, command, _ = ben.text("remove", "n2", lock["UUID"], code=1).splitlines()
+    assert cause.startswith("n2 is locked by anna;")
+    assert [row["Result"] for row in ben(*command.split()[4:])] == ["released"]

@@ -54,7 +54,7 @@ def test_login_with_clouds_yaml(people, tmp_path):
     # The login tells whose hold it is.
     add = ("node", "maintenance", "add", identity.NODE, "--type", "operator_hold", "-f", "value", "-c", "Result")
     assert [operator.openstack(*add), operator.openstack(*add)] == ["held\n", "unchanged\n"]
-    identity.Person(people.server, "system-member").openstack_refused("It is not yours", *add)
+    identity.Person(people.server, "system-member").openstack_refused("it is not yours", *add)
     operator.openstack("node", "maintenance", "remove", identity.NODE, "--all")
 
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
-use apelora_api::{NOAUTH_USER, Service};
+use apelora_api::{NOAUTH_USER, Service, ShortRefusal};
 use apelora_http::header::{ACCEPT, CONTENT_TYPE, HeaderName, HeaderValue, USER_AGENT};
 use apelora_http::{
     Answer, ConnectionLimits, ConnectionPool, HttpError, Method, Network, Peer, Request, Trust,
@@ -132,6 +132,11 @@ impl ApiCall {
     pub(crate) fn requires_typed_maintenance(mut self, feature: &'static str) -> Self {
         self.typed_feature = Some(feature);
         self
+    }
+
+    /// Whether the request names an item of `collection`, and no item below that.
+    fn is_about_one(&self, collection: &str) -> bool {
+        self.path.strip_prefix(collection).is_some_and(|rest| rest.matches('/').count() <= 1)
     }
 
     fn is_read(&self) -> bool {
@@ -361,8 +366,9 @@ impl Client {
                 }
                 _ => {}
             }
-            let refusal =
+            let mut refusal =
                 if call.is_read() { Refusal::from_answer(&answer) } else { Refusal::of_write(&answer) };
+            self.advise(call, &mut refusal);
             let pause = self
                 .config
                 .retry
@@ -371,6 +377,25 @@ impl Client {
             let Some(pause) = pause else { return Err(ClientError::Refused(refusal)) };
             sleep(pause).await;
         }
+    }
+
+    /// Adds the advice that depends on the credentials, or on what the request has named.
+    fn advise(&self, call: &ApiCall, refusal: &mut Refusal) {
+        let login = |cause: String| ShortRefusal::new(cause).advising("apelora login");
+        let list = |command: &str| ShortRefusal::default().advising(command);
+        *refusal.short = match (refusal.status, &self.config.auth) {
+            _ if *refusal.short != ShortRefusal::default() || refusal.is_unknown_route() => return,
+            (401, Auth::None) => {
+                login("the server needs a login; set the OS_* variables, or run:".to_owned())
+            }
+            (401, Auth::HttpBasic { user, .. }) => login(format!(
+                "the server does not accept {user} with this password; check the OS_* variables if you use them, or run:"
+            )),
+            (401, _) => ShortRefusal::new("the server does not accept your token; check the OS_* variables"),
+            (404, _) if call.is_about_one("/v1/nodes/") => list("apelora node list"),
+            (404, _) if call.is_about_one("/apelora/v1/members/") => list("apelora member list"),
+            _ => return,
+        };
     }
 
     async fn exchange(

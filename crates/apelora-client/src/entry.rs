@@ -13,6 +13,8 @@ use crate::{Client, ClientError, Refusal};
 
 /// The feature name used in the error message when the server has no typed entries.
 const ENTRIES: &str = "a list of typed maintenance entries";
+/// No entry has this UUID.
+const NIL_UUID: &str = "00000000-0000-0000-0000-000000000000";
 
 impl Page for NodeEntryPage {
     type Item = NodeEntry;
@@ -61,12 +63,22 @@ impl Client {
     }
 
     /// Fails if a replicated database cannot confirm the stored entries. A release that finds none may be a repeat.
-    pub async fn confirm_entries(&self) -> Result<(), ClientError> {
+    ///
+    /// Policy may forbid the list that confirms them. Then this releases an entry that `node` cannot have, because
+    /// the server confirms that 404 too.
+    pub async fn confirm_entries(&self, node: Option<&str>) -> Result<(), ClientError> {
         let call = ApiCall::new(Method::Get, "/apelora/v1/maintenance?limit=1&confirmed=true".to_owned());
-        match self.call(&call).await {
-            // The policy may forbid the list.
-            Ok(_) | Err(ClientError::Refused(Refusal { status: 403, .. })) => Ok(()),
-            Err(error) => Err(error),
+        match (self.call(&call).await, node) {
+            (Err(ClientError::Refused(Refusal { status: 403, .. })), Some(node)) => {
+                match self
+                    .remove_entry(node, NIL_UUID, ReleaseOptions { note: None, switch_off: false })
+                    .await
+                {
+                    Err(ClientError::Refused(Refusal { status: 403 | 404, .. })) => Ok(()),
+                    other => other,
+                }
+            }
+            (answer, _) => answer.map(drop),
         }
     }
 

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use apelora_api::{REFUSAL_HEADER, ShortRefusal};
 use apelora_http::header::{HeaderMap, HeaderName, RETRY_AFTER};
 use apelora_http::{Answer, HttpError};
 use serde_json::Value;
@@ -79,8 +80,8 @@ pub enum ClientError {
     },
     /// The address has no such route.
     #[error(
-        "this address does not serve {0}; give the address of the Apelora server itself, not that of Ironic or a gateway. \
-         Beside Ironic, it has a port of its own, such as --endpoint http://127.0.0.1:6386"
+        "this address does not serve {0}; give the address of the Apelora server itself, not that of Ironic or a gateway, \
+         such as --endpoint http://127.0.0.1:6386"
     )]
     NotServed(String),
     /// A server of another version does not understand the request, or the client its answer.
@@ -137,6 +138,8 @@ pub struct Refusal {
     pub status: u16,
     /// The server's message (`faultstring`).
     pub message: String,
+    /// The sentence and the command to print, and the facts to act on. All of them may be missing.
+    pub short: Box<ShortRefusal>,
     /// The id of the request in the server's log.
     pub request_id: Option<String>,
     /// The delay that the server requests before a retry. If the server gave a delay, the refused request had
@@ -154,8 +157,9 @@ impl Refusal {
     pub(crate) fn of_write(answer: &Answer) -> Self {
         let mut refusal = Self::from_answer(answer);
         if matches!(refusal.status, 502 | 504) {
-            let cause = refusal.message.trim_end_matches('.');
-            refusal.message = format!("{cause}. The change may have been made: check before you retry");
+            let cause =
+                format!("The change may have been made: check before you retry ({})", refusal.message);
+            refusal.short.cause = Some(cause);
         }
         let had_no_effect = refusal.status < 500 || (refusal.status == 503 && refusal.retry_after.is_some());
         Self { is_outcome_unknown: !had_no_effect, ..refusal }
@@ -165,6 +169,11 @@ impl Refusal {
         Self {
             status: answer.status,
             message: extract_message(answer),
+            short: answer
+                .headers
+                .get(REFUSAL_HEADER)
+                .and_then(|value| serde_json::from_slice(value.as_bytes()).ok())
+                .unwrap_or_default(),
             request_id: request_id(&answer.headers),
             retry_after: answer
                 .headers
@@ -173,6 +182,30 @@ impl Refusal {
                 .map(Duration::from_secs),
             is_outcome_unknown: false,
         }
+    }
+
+    /// Returns the sentence that says why the request was refused.
+    #[must_use]
+    pub fn cause(&self) -> &str {
+        self.short.cause.as_deref().unwrap_or(&self.message)
+    }
+
+    /// Whether the refusal has this reason code.
+    #[must_use]
+    pub fn has_code(&self, code: &str) -> bool {
+        self.short.code.as_deref() == Some(code)
+    }
+
+    /// Returns the codes and ids with which an error message ends.
+    #[must_use]
+    pub fn ids(&self) -> String {
+        let ids = [
+            self.short.code.clone(),
+            self.short.entry.as_ref().map(|uuid| format!("entry {uuid}")),
+            Some(format!("HTTP {}", self.status)),
+            self.request_id.as_ref().map(|id| format!("request {id}")),
+        ];
+        Vec::from_iter(ids.into_iter().flatten().map(|id| format!("({id})"))).join(" ")
     }
 
     /// Whether the request had no effect, and may succeed if it is repeated.
@@ -209,11 +242,7 @@ impl Refusal {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} (HTTP {})", self.message, self.status)?;
-        match &self.request_id {
-            Some(id) => write!(f, " (request {id})"),
-            None => Ok(()),
-        }
+        write!(f, "{} {}", self.short.in_one_line(&self.message), self.ids())
     }
 }
 

@@ -68,7 +68,7 @@ impl RunningDemo {
     pub fn addressed_by(environment: &[(OsString, OsString)]) -> Option<Self> {
         // Without any demo, no settings are read.
         Self::find(None, environment).ok()?;
-        let sources = Sources { file: None, environment: environment.to_vec(), flags: Vec::new() };
+        let sources = Sources { environment: environment.to_vec(), ..Sources::default() };
         let settings = load_installed::<ClientSettings>(sources, |_| {}).ok()?.config;
         Self::serving(&ClientUser::config_or_cloud(environment, settings, |_| {}).ok()?, environment)
     }

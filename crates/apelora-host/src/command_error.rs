@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::fmt::Display;
 
-use apelora_client::{ClientError, DEFAULT_ENDPOINT, Refusal};
+use apelora_client::{ClientError, DEFAULT_ENDPOINT};
 use apelora_http::{Cause, HttpError};
 use apelora_server::StartError;
 use apelora_store::{ConnectError, StoreError};
@@ -20,6 +20,16 @@ pub enum CommandError {
     /// The command was refused or failed: exit code 1.
     #[error("{0}")]
     Failed(String),
+    /// A failure or wrong usage, and the command that helps. It is printed on three lines, unless another error quotes it.
+    #[error("{cause} `{command}`{}", ids.as_ref().map(|ids| format!(" {ids}")).unwrap_or_default())]
+    Advised {
+        /// The sentence that leads to the command. It decides the exit code.
+        cause: Box<Self>,
+        /// The command, quoted for a shell.
+        command: String,
+        /// The codes and ids of a refused request.
+        ids: Option<String>,
+    },
     /// The command was refused, and its output already says so: exit code 1.
     #[error("refused")]
     AlreadyReported,
@@ -47,6 +57,27 @@ impl CommandError {
     pub fn usage(message: impl Display) -> Self {
         Self::Usage(UsageError::new(message))
     }
+
+    /// Adds the command that the message leads to. It may contain untrusted text, which is escaped.
+    #[must_use]
+    pub fn advising(self, command: impl Display) -> Self {
+        Self::Advised {
+            cause: Box::new(self),
+            command: printable(&command.to_string()).into_owned(),
+            ids: None,
+        }
+    }
+
+    /// Returns the exit code of the process.
+    #[must_use]
+    pub fn exit_code(&self) -> u8 {
+        match self {
+            Self::Usage(_) => 2,
+            Self::Exit(code) => *code,
+            Self::Advised { cause, .. } => cause.exit_code(),
+            Self::Failed(_) | Self::AlreadyReported | Self::OutputClosed => 1,
+        }
+    }
 }
 
 /// Joins the messages of an error and its causes. Skips a cause that the previous message already ends with.
@@ -66,23 +97,24 @@ impl From<ClientError> for CommandError {
         match error {
             ClientError::Setting(_) | ClientError::Input(_) => Self::usage(error),
             // Text from the server is untrusted.
-            ClientError::Refused(Refusal { status: 401, .. }) => Self::escaped(format_args!(
-                "{error}; run `apelora login`, or check the OS_* variables if you use them"
-            )),
-            ClientError::Unreachable { ref url, .. } if url == DEFAULT_ENDPOINT => {
-                Self::escaped(format_args!(
-                    "{}. If the server belongs on this host, see `systemctl status apelora-server`. If it waits for a \
-                     replicated database, `apelora-galera status` says why. Only a new host needs `apelora setup`",
-                    error_chain(&error)
-                ))
+            ClientError::Refused(ref refusal) if let Some(command) = &refusal.short.command => {
+                Self::Advised {
+                    cause: Box::new(Self::escaped(refusal.cause())),
+                    command: printable(command).into_owned(),
+                    ids: Some(printable(&refusal.ids()).into_owned()),
+                }
             }
+            ClientError::Unreachable { ref url, .. } if url == DEFAULT_ENDPOINT => Self::escaped(
+                format_args!("{}; if the server belongs on this host, see:", error_chain(&error)),
+            )
+            .advising("systemctl status apelora-server"),
             ClientError::Unanswered {
                 ref url,
                 error: HttpError::MaybeSent { cause: Cause::Protocol(_), .. },
-            } if url.starts_with("http:") => Self::escaped(format_args!(
-                "{}. If it serves HTTPS, run `apelora login https://…`",
-                error_chain(&error)
-            )),
+            } if let Some(address) = url.strip_prefix("http:") => {
+                Self::escaped(format_args!("{}; if it serves HTTPS, run:", error_chain(&error)))
+                    .advising(format_args!("apelora login https:{address}"))
+            }
             _ => Self::escaped(error_chain(&error)),
         }
     }

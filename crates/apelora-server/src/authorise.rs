@@ -4,6 +4,7 @@
 //! check keeps forbidden requests from taking the lock. Source: docs/policy.md;
 //! tests/data/policy/README.md section 2.
 
+use apelora_api::ShortRefusal;
 use apelora_maintenance::{Authority, Entry, NodeFacts, Scope};
 pub(crate) use apelora_policy::rule_names::*;
 use apelora_policy::{EntryTarget, PolicyTarget, Rank};
@@ -62,15 +63,16 @@ pub(crate) fn authorise(caller: &Caller, rule: RuleName, node: Option<&NodeFacts
         return Ok(());
     }
     let name = &caller.name;
+    let denied = format!("Access was denied to the following resource: {rule}");
     let why = match caller.role {
         _ if needs_a_person(caller, rule) => {
-            format!(". The user {name} is in machine_accounts, and only a person may do this")
+            format!("The user {name} is in machine_accounts, and only a person may do this")
         }
-        Some(Role::Administrator) => ". The server's policy file forbids it".to_owned(),
-        Some(role) => format!(". The account {name} has the role {role}; ask an administrator"),
-        None => String::new(),
+        Some(Role::Administrator) => "The server's policy file forbids it".to_owned(),
+        Some(role) => format!("The account {name} has the role {role}; ask an administrator"),
+        None => return Err(ApiError::forbidden(denied)),
     };
-    Err(ApiError::forbidden(format!("Access was denied to the following resource: {rule}{why}")))
+    Err(ApiError::forbidden(format!("{denied}. {why}")).shortened(ShortRefusal::new(why).with_code(rule)))
 }
 
 fn needs_a_person(caller: &Caller, rule: RuleName) -> bool {

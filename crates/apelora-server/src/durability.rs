@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_api::ShortRefusal;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
@@ -26,8 +27,9 @@ use crate::response::HandlerOutcome;
 const AGE_MAX: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-const UNKNOWN: &str = "The database did not confirm the change. The outcome is unknown: the change was made, but too few hosts \
-                       report it on disk, so a server failure could undo it. Any later change that succeeds confirms it. `apelora host list` shows whether the agents run";
+const UNKNOWN: &str = "The database did not confirm the change. The outcome is unknown: the change was made, but too few \
+                       hosts report it on disk, so a server failure could undo it. Any later change that succeeds confirms \
+                       it. `apelora host list` shows whether the agents run";
 const WARNING: &str = "The change is in effect, but too few database hosts have confirmed it, so a server failure could \
                        undo it. Check it again after any outage. `apelora host list` shows the hosts' agents.";
 
@@ -70,7 +72,7 @@ pub(crate) async fn confirm(State(app): State<Arc<App>>, request: Request, next:
     }
     error!("too few database hosts have confirmed a change");
     if success.unconfirmed == Unconfirmed::Fails {
-        return ApiError::resource(StatusCode::SERVICE_UNAVAILABLE, UNKNOWN).into_response();
+        return unconfirmed(UNKNOWN, "the outcome is unknown: the change was made").into_response();
     }
     success.warning = Some(WARNING);
     response
@@ -89,7 +91,16 @@ fn unconfirmed_finding(finding: &str) -> ApiError {
          it. Repeat the request when most agents run, as `apelora host list` shows",
         finding.trim_end_matches('.')
     );
-    ApiError::resource(StatusCode::SERVICE_UNAVAILABLE, text)
+    unconfirmed(&text, "this request changed nothing, and rests on an earlier change")
+}
+
+/// Creates the 503. `outcome` begins its short form.
+fn unconfirmed(text: &str, outcome: &str) -> ApiError {
+    let short = ShortRefusal::new(format!(
+        "{outcome}, but the database did not confirm that, so a server failure could undo it; repeat the command when \
+         most agents run:"
+    ));
+    ApiError::resource(StatusCode::SERVICE_UNAVAILABLE, text).shortened(short.advising("apelora host list"))
 }
 
 /// Completes once the agent has sent a byte, which confirms every commit from before the connection.

@@ -3,6 +3,7 @@
 //! Source: tests/data/ironic/README.md section 1.3. An error text names the field and says what to do. It never
 //! contains internals such as SQL statements, paths or backtraces.
 
+use apelora_api::ShortRefusal;
 use apelora_maintenance::{Denial, RefusedRequest};
 use http::{HeaderName, StatusCode};
 
@@ -58,6 +59,8 @@ pub(crate) struct Refusal {
     pub(crate) text: String,
     /// What a page shows instead, if `text` has parts that are meant for programs.
     pub(crate) page_text: Option<String>,
+    /// What a command prints instead, sent in a header.
+    pub(crate) short: Option<Box<ShortRefusal>>,
     /// The `Retry-After` header in seconds.
     pub(crate) retry_after: Option<u16>,
     /// Whether the response has [`GATE_HEADER`].
@@ -77,6 +80,7 @@ impl Refusal {
             status,
             text,
             page_text: None,
+            short: None,
             retry_after: None,
             is_by_gate: false,
             may_be_repeat: false,
@@ -98,6 +102,24 @@ impl ApiError {
     /// Creates an error that begins with a reason code or a field's name for programs. Pages omit that.
     pub(crate) fn coded(status: StatusCode, code: &str, text: &str) -> Self {
         Self::reworded(status, format!("{code}: {text}"), text.to_owned())
+    }
+
+    /// Creates a 409 whose text begins with a reason code. Pages omit the code, and commands print it last.
+    pub(crate) fn coded_conflict(code: &str, short: ShortRefusal) -> Self {
+        Self::coded(StatusCode::CONFLICT, code, &short.in_one_line("")).shortened(short.with_code(code))
+    }
+
+    /// Creates an error whose text is its short form.
+    pub(crate) fn short(status: StatusCode, short: ShortRefusal) -> Self {
+        Self::resource(status, short.in_one_line("")).shortened(short)
+    }
+
+    /// Adds the form that a command prints instead of the text.
+    pub(crate) fn shortened(mut self, short: ShortRefusal) -> Self {
+        if let Self::Resource(refusal) = &mut self {
+            refusal.short = (short != ShortRefusal::default()).then(|| Box::new(short));
+        }
+        self
     }
 
     /// Marks the error with [`GATE_HEADER`].

@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use apelora_api::WARNING_HEADER;
+use apelora_api::{REFUSAL_HEADER, ShortRefusal, WARNING_HEADER};
 use apelora_maintenance::json;
 use axum::Extension;
 use axum::body::Body;
@@ -30,6 +30,8 @@ const REALM: HeaderValue = HeaderValue::from_static("Basic realm=\"Baremetal API
 /// A placeholder body for errors in response to HEAD. It is never sent; it only makes `Content-Length` match
 /// Ironic's.
 const HEAD_ERROR_BODY: &[u8] = b"{\"error_message\": \"\"}";
+/// In bytes. By default, nginx allows 4 KiB for all headers of a response.
+const REFUSAL_HEADER_MAX: usize = 2_048;
 const MALFORMED: &str =
     "The server could not comply with the request since it is either malformed or otherwise incorrect.";
 
@@ -146,6 +148,15 @@ pub(crate) fn json_text(value: &impl Serialize) -> Result<String, ApiError> {
         error!(why = ?error, "a response could not be written as JSON");
         ApiError::internal()
     })
+}
+
+/// Writes the value of [`REFUSAL_HEADER`]. If that would be too long, it keeps only the facts that clients act on.
+fn refusal_value(short: &ShortRefusal) -> Option<HeaderValue> {
+    let value = |short: &ShortRefusal| {
+        HeaderValue::try_from(json::to_string(short).ok().filter(|text| text.len() <= REFUSAL_HEADER_MAX)?)
+            .ok()
+    };
+    value(short).or_else(|| value(&ShortRefusal { cause: None, command: None, ..short.clone() }))
 }
 
 /// A handler's result, carried in the response's `http::Extensions`.
@@ -291,6 +302,11 @@ impl ResponseContext {
                 headers.insert(CONNECTION, HeaderValue::from_static("close"));
             }
             _ => {}
+        }
+        if let ApiError::Resource(Refusal { short: Some(short), .. }) = error
+            && let Some(value) = refusal_value(short)
+        {
+            headers.insert(REFUSAL_HEADER, value);
         }
         let body = if self.method == Method::HEAD {
             Bytes::from_static(HEAD_ERROR_BODY)

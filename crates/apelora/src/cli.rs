@@ -47,7 +47,7 @@ pub(crate) use node::{
     NodeFieldArgs, NodeFilterArgs, NodeListArgs, NodeSelectionArgs, NodeSetArgs,
 };
 pub(crate) use notify::{NotifyAddArgs, NotifyCommand};
-pub(crate) use parser::{public_command, try_parse};
+pub(crate) use parser::{has_option, public_command, try_parse};
 pub(crate) use policy::{CallerArgs, PolicyCheckArgs, PolicyCommand};
 pub(crate) use setup::{ProductName, SetupArgs};
 pub(crate) use status::{InstanceCommand, StatusArgs, SwitchArgs};

@@ -3,6 +3,7 @@
 //! Results go to standard output, everything else to standard error. Exit codes: 0 success, 1 refused or failed, 2
 //! wrong usage or an invalid setting. `apelora status` has exit codes of its own.
 
+mod advice;
 mod cli;
 mod colour;
 mod commands;
@@ -21,7 +22,7 @@ mod table;
 
 use std::process::ExitCode;
 
-use apelora_host::command_error::{self, CommandError};
+use apelora_host::command_error;
 use apelora_host::{
     account, cleanup, config, file_update, filesystem, galera, local, outage_notifier, printable, repair,
     sharing, signals, systemd, upgrade,
@@ -38,11 +39,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             output::print_error(&failure);
-            match failure {
-                CommandError::Usage(_) => ExitCode::from(2),
-                CommandError::Exit(code) => ExitCode::from(code),
-                _ => ExitCode::FAILURE,
-            }
+            ExitCode::from(failure.exit_code())
         }
     }
 }

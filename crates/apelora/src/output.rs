@@ -74,9 +74,13 @@ pub(crate) fn print_message(message: &str) {
 
 /// Prints the error of a command that failed.
 pub(crate) fn print_error(failure: &CommandError) {
-    if !matches!(failure, CommandError::OutputClosed | CommandError::AlreadyReported | CommandError::Exit(_))
-    {
-        print_message(&format!("apelora: {failure}"));
+    match failure {
+        CommandError::OutputClosed | CommandError::AlreadyReported | CommandError::Exit(_) => {}
+        CommandError::Advised { cause, command, ids } => {
+            print_message(&format!("apelora: {cause}\n  {}", crate::advice::for_same_server(command)));
+            ids.as_deref().into_iter().for_each(print_message);
+        }
+        CommandError::Usage(_) | CommandError::Failed(_) => print_message(&format!("apelora: {failure}")),
     }
 }
 

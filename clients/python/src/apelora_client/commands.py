@@ -134,7 +134,7 @@ class ListMaintenance(command.Lister):
                 found = NodeMaintenanceEntry.of_node(api, quoted(parsed_args.node), planned=wanted.planned)
                 entries = list(filter(wanted.matches, found))
         except sdk_errors.HttpException as why:
-            raise exceptions.CommandError(failures.message(why)) from why
+            raise _error(*failures.lines(why)) from why
         shown = ALL_NODES if parsed_args.all_nodes else ALL
         parsed_args.columns = parsed_args.columns or _default_columns(parsed_args, entries)
         return list(shown), [[read(entry) for read in shown.values()] for entry in entries]
@@ -229,12 +229,12 @@ class ChangeMaintenance(command.Lister):
             api = _api(self.app)
             nodes = self.select(api, parsed_args)
         except sdk_errors.HttpException as why:
-            raise exceptions.CommandError(failures.message(why)) from why
+            raise _error(*failures.lines(why)) from why
         outcomes = self._change_all(api, nodes, parsed_args)
         is_one = len(nodes) == 1 and parsed_args.nodes and not selection.is_given(parsed_args)
         rows = {node: outcomes.get(node, Outcome(NOT_TRIED)) for node in nodes}
         if is_one and rows[nodes[0]].result == REFUSED:
-            raise exceptions.CommandError(str(Text(rows[nodes[0]].details)))
+            raise _error(*rows[nodes[0]].error or [rows[nodes[0]].details])
         counts = Counter(row.result for row in rows.values())
         failure = self.failure(counts, parsed_args)
         self.refused = bool(failure or counts.keys() & {REFUSED, PARTLY_RELEASED, UNKNOWN, NOT_TRIED})
@@ -264,9 +264,9 @@ class ChangeMaintenance(command.Lister):
                 try:
                     outcomes[node] = self.change(api, node, args)
                 except failures.ERRORS as why:
-                    result, _, details = failures.outcome_of(why, dry_run=args.dry_run)
-                    is_partial = result == REFUSED and self.released
-                    outcomes[node] = Outcome(PARTLY_RELEASED if is_partial else result, self.released, details)
+                    failed = failures.outcome_of(why, dry_run=args.dry_run)
+                    result = PARTLY_RELEASED if failed.result == REFUSED and self.released else failed.result
+                    outcomes[node] = failed._replace(result=result, uuids=self.released)
                     if failures.is_fatal(why):
                         break
         if progress:
@@ -345,12 +345,11 @@ class AddMaintenance(ChangeMaintenance):
         try:
             entry = NodeMaintenanceEntry.new(node_id=quoted(node), **wanted.fields()).create(api)
         except sdk_errors.ConflictException as conflict:
-            message = failures.message(conflict)
             entries = _if_readable(api, node, planned_too=wanted.is_window) or []
-            there = next((entry for entry in entries if entry.id in message), None)
+            there = next((entry for entry in entries if entry.id in str(conflict.details)), None)
             if there is None:
                 raise
-            return outcome.duplicate(there, wanted, api.caller(), message)
+            return outcome.duplicate(there, wanted, api.caller())
         return outcome.added(entry, before or [])
 
     def notes(self, nodes: Sequence[str], args: argparse.Namespace) -> Iterable[str]:
@@ -419,7 +418,8 @@ class MoveMaintenance(ChangeMaintenance):
             _refuse_shared_reference(args)
         found = [entry for entry in _of_all_nodes(api, args.ref, SCHEDULED_WINDOW) if args.window in {None, entry.id}]
         if not found:
-            raise exceptions.CommandError("Nothing was moved: there is no such window. `list --planned` shows them")
+            command = failures.own_command("list --planned")
+            raise _error("Nothing was moved: there is no such window; see the planned ones:", f"  {command}")
         return sorted({entry.node_name or entry.node_id for entry in found})
 
     def change(self, api: MaintenanceApi, node: str, args: argparse.Namespace) -> Outcome:
@@ -540,7 +540,7 @@ class RemoveMaintenance(ChangeMaintenance):
         _refuse_shared_reference(args)
         found = _of_all_nodes(api, args.ref, args.type)
         if not found and not earlier.has_ended(api, None, args.ref, args.reason, args.type):
-            raise exceptions.CommandError(f"{_no_match(args)}. `list --all-nodes` shows the entries")
+            raise _error(f"{_no_match(args)}; see the entries:", f"  {failures.own_command('list --all-nodes')}")
         return sorted({entry.node_name or entry.node_id for entry in found})
 
     def change(self, api: MaintenanceApi, node: str, args: argparse.Namespace) -> Outcome:
@@ -564,14 +564,16 @@ class RemoveMaintenance(ChangeMaintenance):
             chosen = [NodeMaintenanceEntry.new(node_id=quoted(node), id=args.entry)]
         refusals = {}
         for entry in chosen:
-            if problem := _release(api, entry, args):
-                refusals[entry.id] = problem
+            if refusal := _release(api, entry, args):
+                refusals[entry.id] = refusal
             else:
                 self.released.append(entry.id)
         gone = [entry for entry in chosen if entry.id not in refusals]
+        if len(refusals) == 1 and not gone:
+            return refusals[chosen[0].id]
         if left is not None:
             left += [entry for entry in chosen if entry.id in refusals]
-        return outcome.removed(gone, left, list(refusals.values()))
+        return outcome.removed(gone, left, [refusal.details for refusal in refusals.values()])
 
     def failure(self, results: Iterable[str], args: argparse.Namespace) -> str | None:
         """Say so if a reference or a reason has never matched on any node. Free nodes are as they should be."""
@@ -580,7 +582,7 @@ class RemoveMaintenance(ChangeMaintenance):
         api = _api(self.app)
         try:
             if not args.dry_run:
-                NodeMaintenanceEntry.confirm_all(api)
+                NodeMaintenanceEntry.confirm_all(api, quoted(self.selected[0]) if self.selected else None)
             has_ended = not self.is_held or any(
                 earlier.has_ended(api, node, args.ref, args.reason, args.type) for node in self.selected
             )
@@ -597,7 +599,7 @@ def _confirm_if_shared(entries: Sequence[NodeMaintenanceEntry]) -> None:
         print(f"{count} of {Text(hold)}", file=sys.stderr)
     print("These holds belong to several people. End them all? [y/N] ", end="", file=sys.stderr, flush=True)
     if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
-        raise exceptions.CommandError("Nothing was released. Name nodes, --type or --reason to release fewer")
+        raise exceptions.CommandError("Nothing was released; name nodes, --type or --reason to release fewer")
 
 
 def _of_all_nodes(api: MaintenanceApi, reference: str | None, type: str | None) -> list[NodeMaintenanceEntry]:
@@ -606,17 +608,24 @@ def _of_all_nodes(api: MaintenanceApi, reference: str | None, type: str | None) 
     return [entry for wanted in filters for entry in NodeMaintenanceEntry.of_all_nodes(api, wanted)]
 
 
-def _release(api: MaintenanceApi, entry: NodeMaintenanceEntry, args: argparse.Namespace) -> str | None:
+def _release(api: MaintenanceApi, entry: NodeMaintenanceEntry, args: argparse.Namespace) -> Outcome | None:
     """Release one entry, unless it is a dry run. Return the refusal if there is one."""
     if args.dry_run:
-        return outcome.release_problem([entry], api.caller(), together=False, note=args.note)
+        problem = outcome.release_problem([entry], api.caller(), together=False, note=args.note)
+        return Outcome(REFUSED, details=problem) if problem else None
     try:
         entry.delete(api, params={"note": args.note} if args.note else None)
     except sdk_errors.HttpException as why:
-        if failures.is_fatal(why) or failures.outcome_of(why, dry_run=False).result != REFUSED:
+        refusal = failures.outcome_of(why, dry_run=False)
+        if failures.is_fatal(why) or refusal.result != REFUSED:
             raise
-        return failures.message(why)
+        return refusal
     return None
+
+
+def _error(*lines: str) -> exceptions.CommandError:
+    """Return an error whose lines may contain other people's text."""
+    return exceptions.CommandError("\n".join(str(Text(line)) for line in lines))
 
 
 def _is_chosen(entry: NodeMaintenanceEntry, args: argparse.Namespace) -> bool:

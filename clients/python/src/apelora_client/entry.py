@@ -121,13 +121,19 @@ class NodeMaintenanceEntry(resource.Resource):
             query["marker"] = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(page["next"]).query))["marker"]
 
     @classmethod
-    def confirm_all(cls, session: adapter.Adapter) -> None:
-        """Fail if a replicated database cannot confirm the entries. A release that finds none may be a repeat."""
-        query = {"limit": "1", "confirmed": "true"}
-        response = cls._get_session(session).get(ALL_NODES, params=query, headers={"Accept": "application/json"})
-        # The policy may forbid the list.
-        if response.status_code != 403:
-            exceptions.raise_from_response(response)
+    def confirm_all(cls, session: adapter.Adapter, node_id: str | None = None) -> None:
+        """Fail if a replicated database cannot confirm the entries. A release that finds none may be a repeat.
+
+        Policy may forbid the list that confirms them. Then this releases an entry that the node cannot have, because
+        the service confirms that 404 too.
+        """
+        api, query = cls._get_session(session), {"limit": "1", "confirmed": "true"}
+        response = api.get(ALL_NODES, params=query, headers={"Accept": "application/json"})
+        if response.status_code == 403 and node_id:
+            response = api.delete(f"{cls.base_path % {'node_id': node_id}}/00000000-0000-0000-0000-000000000000")
+            if response.status_code in {403, 404}:
+                return
+        exceptions.raise_from_response(response)
 
     @classmethod
     def move(

@@ -1,7 +1,10 @@
 """Decides what a failed request or an interruption means for the change of a node."""
 
 import contextlib
+import json
+import pathlib
 import signal
+import sys
 import threading
 from collections.abc import Iterator
 
@@ -18,8 +21,32 @@ _FATAL = {401, 502, 503, 504}
 
 
 def message(why: sdk_errors.HttpException) -> str:
-    """Return what the service says, as the official commands print it."""
-    return f"{why.details or why.message} (HTTP {why.status_code})"
+    """Return the refusal on one line, for a table."""
+    cause, command = _short(why)
+    return f"{cause} `{command}` (HTTP {why.status_code})" if command else f"{cause} (HTTP {why.status_code})"
+
+
+def lines(why: sdk_errors.HttpException) -> list[str]:
+    """Return the refusal as an error: the cause, the command on its own line, and the status last."""
+    cause, command = _short(why)
+    return [cause, f"  {command}", f"(HTTP {why.status_code})"] if command else [message(why)]
+
+
+def own_command(arguments: str) -> str:
+    """Return the command ``node maintenance ARGUMENTS`` of the program that runs."""
+    program = "baremetal" if pathlib.Path(sys.argv[0]).name == "baremetal" else "openstack baremetal"
+    return f"{program} node maintenance {arguments}"
+
+
+def _short(why: sdk_errors.HttpException) -> tuple[str, str | None]:
+    """Return the sentence and the command of the header ``Apelora-Refusal``, or else the error body."""
+    short = {}
+    if why.response is not None:
+        with contextlib.suppress(TypeError, ValueError):
+            short = dict(json.loads(why.response.headers.get("Apelora-Refusal", "")))
+    cause, command = str(short.get("cause") or why.details or why.message), str(short.get("command") or "")
+    arguments = command.removeprefix("apelora node maintenance ")
+    return cause, (command if arguments == command else own_command(arguments)) or None
 
 
 def is_fatal(why: BaseException) -> bool:
@@ -32,7 +59,7 @@ def outcome_of(why: BaseException, *, dry_run: bool) -> Outcome:
     if isinstance(why, sdk_errors.HttpException):
         cause = message(why)
         if _had_no_effect(why):
-            return Outcome(REFUSED, details=cause)
+            return Outcome(REFUSED, details=cause, error=lines(why))
     else:
         cause = str(why) or "interrupted"
     if dry_run:

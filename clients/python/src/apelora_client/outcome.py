@@ -35,6 +35,8 @@ class Outcome(NamedTuple):
     result: str
     uuids: Sequence[str] = ()
     details: str = ""
+    error: Sequence[str] = ()
+    """The lines of the refusal, for a command with one node. Without them, ``details`` is the error."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -115,18 +117,18 @@ def predicted_move(window: NodeMaintenanceEntry, period: times.Period, now: date
     return moved(window, {"from": times.iso(new_start), "until": times.iso(until)})
 
 
-def duplicate(there: NodeMaintenanceEntry, wanted: Wanted, caller: Caller, message: str) -> Outcome:
+def duplicate(there: NodeMaintenanceEntry, wanted: Wanted, caller: Caller) -> Outcome:
     """Tell what it means that an entry is in the way. Only the caller's own, equal entry counts as success."""
     is_equal = (there.reason or None, there.extra or {}) == (wanted.reason, {**wanted.extra, **wanted.times()})
     if not (there.is_own or caller.is_author(there.asserted_by)):
         is_known = caller.user or there.is_own is not None
-        whose = "It is not yours" if is_known else "Your login does not tell whether it is yours"
-        remedy = f"{whose}. An operator gets a hold of their own with a --ref that the node does not have yet"
+        whose = "it is not yours" if is_known else "your login does not tell whether it is yours"
+        remedy = f"{whose}, and only an operator can add their own, with a --ref that the node does not have yet"
     elif is_equal and not wanted.is_amendable:
         return Outcome(UNCHANGED, [there.id], _since(there))
     else:
-        remedy = "It is yours, but cannot be amended in this way: remove it first"
-    return Outcome(REFUSED, [there.id], f"{message}. Its reason: {there.reason or '-'}. {remedy}")
+        remedy = "it is yours, but cannot be amended in this way, so remove it first"
+    return Outcome(REFUSED, [there.id], f"The node has {describe([there])}; {remedy} (entry {there.id})")
 
 
 def predicted(
@@ -160,9 +162,9 @@ def _predicted_amendment(
     """Tell what the service would do with a request that meets the entries ``rivals``."""
     there = rivals[0]
     if not wanted.is_amendable or not caller.is_author(there.asserted_by):
-        return duplicate(there, wanted, caller, f"The node has {describe([there])}")
+        return duplicate(there, wanted, caller)
     if len(rivals) > 1 and wanted.until:
-        return duplicate(rivals[1], wanted, caller, f"The node has {describe(rivals[1:])}")
+        return duplicate(rivals[1], wanted, caller)
     if starts_later and not there.is_planned:
         return Outcome(REFUSED, [there.id], "The window has started: leave --from out, or remove it first")
     new_times = {name: time for name, time in wanted.times().items() if name != "from" or there.is_planned}

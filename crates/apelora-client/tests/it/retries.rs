@@ -58,7 +58,8 @@ async fn a_duplicate_and_other_refusals_are_not_tried_again() {
         let server = StubServer::start([reply(fault(status, text))]).await;
         let refusal = expect_refusal(server.client().add_entry("n1", &hold()).await);
         assert_eq!((refusal.status, refusal.message.as_str()), (status, text));
-        assert_eq!(refusal.to_string(), format!("{text} (HTTP {status}) (request req-8d8d9a25)"));
+        let advice = if status == 404 { " `apelora node list`" } else { "" };
+assert_eq!(refusal.to_string(), format!("{text}{advice} (HTTP {status}) (request req-8d8d9a25)"));
         assert_eq!(server.requests().len(), 1, "{status} {text}");
     }
 }
@@ -136,4 +137,16 @@ async fn a_connection_is_used_again_and_replaced_when_it_was_closed() {
     }
     let connections: Vec<_> = server.requests().iter().map(|request| request.connection).collect();
     assert_eq!(connections, [1, 1, 2, 3]);
+}
+
+#[tokio::test]
+async fn a_repeated_release_is_confirmed_even_if_policy_forbids_the_list() {
+    for (status, is_confirmed) in [(404, true), (503, false)] {
+        let server = StubServer::start([reply(fault(403, "no")), reply(fault(status, "no entry"))]).await;
+        assert_eq!(server.client().confirm_entries(Some("n1")).await.is_ok(), is_confirmed);
+        assert_eq!(
+            server.requests()[1].path,
+            "/v1/nodes/n1/maintenance/00000000-0000-0000-0000-000000000000"
+        );
+    }
 }

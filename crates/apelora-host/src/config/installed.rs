@@ -209,8 +209,8 @@ fn load_with<C: Configuration>(
             return plain(&sources);
         }
         // A mistake in the services' file must not keep anybody from `status` or `disable`.
-        let mut with_file = Sources { file: Some(file), ..sources.clone() };
-        resolve_paths::<C>(&mut with_file, &[], &installation.state_folder());
+        let mut with_file = Sources { file: Some(file.clone()), ..sources.clone() };
+        resolve_paths::<C>(&mut with_file, &file, &installation.state_folder());
         return plain(&with_file).or_else(|error| {
             let loaded = plain(&sources)?;
             warn(&format!("warning: the installed configuration is left out: {error}"));
@@ -223,8 +223,8 @@ fn load_with<C: Configuration>(
     }
     sources.file = Some(file.clone());
     let Some(service) = Service::of::<C>() else {
-        let resolved = resolve_paths::<C>(&mut sources, &[], &installation.state_folder());
-        return plain(&sources).map_err(|error| name_env_file(&error, &resolved, &file));
+        resolve_paths::<C>(&mut sources, &file, &installation.state_folder());
+        return plain(&sources);
     };
     let (service, variables) = installation.environment_of::<C>(service, warn);
     let (env_file, names_database) = (installation.file(service.env_file()), sources.names_database());
@@ -240,11 +240,11 @@ fn load_with<C: Configuration>(
     };
     let installed_url = variable(&variables, &DatabaseSettings::database_url().env()).cloned();
     variables.retain(|(name, _)| sources.environment.iter().all(|(own, _)| own != name));
-    let names: Vec<String> = variables.iter().map(|(name, _)| name.to_string_lossy().into_owned()).collect();
+    sources.variable_files =
+        variables.iter().map(|(name, _)| (name.to_string_lossy().into_owned(), env_file.clone())).collect();
     sources.environment.extend(set_secrets_aside(variables));
-    let resolved = resolve_paths::<C>(&mut sources, &names, &installation.state_folder());
-    let mut loaded = plain(&sources)
-        .map_err(|error| name_env_file(&name_env_file(&error, &names, &env_file), &resolved, &file))?;
+    resolve_paths::<C>(&mut sources, &file, &installation.state_folder());
+    let mut loaded = plain(&sources)?;
 
     let Some(url) = database_url(&loaded.provenance) else { return Ok(loaded) };
     let (path, folder) = (url.strip_prefix("sqlite://").map(Path::new), installation.state_folder());
@@ -264,30 +264,23 @@ fn load_with<C: Configuration>(
 
 /// Makes the relative paths in the installed files mean what they mean to the services, which run in `folder`.
 ///
-/// `installed` names the variables that come from an environment file. Returns the variables that it has added.
-fn resolve_paths<C: Configuration>(
-    sources: &mut Sources,
-    installed: &[String],
-    folder: &Path,
-) -> Vec<String> {
+/// `file` is the installed configuration file.
+fn resolve_paths<C: Configuration>(sources: &mut Sources, file: &Path, folder: &Path) {
     // Loading the configuration reports the error.
-    let Ok(values) = super::raw_values(sources) else {
-        return Vec::new();
-    };
-    let mut added = Vec::new();
+    let Ok(values) = super::raw_values(sources) else { return };
     for setting in C::settings().into_iter().filter(|setting| ["FILE", "PATH"].contains(&setting.placeholder))
     {
         let (name, Some(value)) = (setting.env(), values.get(setting)) else { continue };
         let is_installed = value.origin == ValueSource::File
-            || (value.origin == ValueSource::Environment && installed.contains(&name));
+            || (value.origin == ValueSource::Environment
+                && sources.variable_files.iter().any(|(known, _)| *known == name));
         let is_no_path =
             value.text.is_empty() || (setting.name == "incus_server_cert" && value.text == "system");
         if is_installed && !is_no_path && Path::new(&value.text).is_relative() {
             sources.environment.push((name.clone().into(), folder.join(&value.text).into()));
-            added.push(name);
+            sources.variable_files.push((name, file.to_owned()));
         }
     }
-    added
 }
 
 /// Says that an installed file is left out. Fails instead if the command would then use the wrong database.
@@ -309,13 +302,6 @@ fn set_secrets_aside(mut variables: EnvVars) -> EnvVars {
         variables.iter_mut().filter(|(name, _)| name.to_string_lossy().starts_with(BMC_SECRET_PREFIX));
     system::add_bmc_secrets(secrets.map(|(name, value)| (name.clone(), std::mem::take(value))).collect());
     variables
-}
-
-/// Makes an error about one of the variables `names` point to the file that has it.
-fn name_env_file(error: &UsageError, names: &[String], file: &Path) -> UsageError {
-    UsageError::new(names.iter().fold(error.to_string(), |text, name| {
-        text.replace(&format!("{name} (environment)"), &format!("{name} ({})", file.display()))
-    }))
 }
 
 /// The effective database URL without its password, if the command has that setting.

@@ -60,7 +60,7 @@ pub type EnvVars = Vec<(OsString, OsString)>;
 pub(crate) type Warn = fn(&str);
 
 /// The sources of a process's configuration.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Sources {
     /// The path given with `--config`. If `None`, the path is taken from `APELORA_CONFIG`.
     pub file: Option<PathBuf>,
@@ -68,6 +68,8 @@ pub struct Sources {
     pub environment: EnvVars,
     /// The flags on the command line.
     pub flags: Vec<(&'static SettingSpec, String)>,
+    /// The variables of `environment` that come from an installed file, with that file. Errors name it.
+    pub variable_files: Vec<(String, PathBuf)>,
 }
 
 /// A group of commands: its display name, and a function that lists the settings it reads.
@@ -141,11 +143,10 @@ pub fn load<C: Configuration>(sources: &Sources) -> Result<(C, Provenance), Usag
     Ok((config, values.into_provenance(&C::settings())))
 }
 
-fn raw_values(Sources { file, environment, flags }: &Sources) -> Result<RawValues, UsageError> {
-    let installation = Some(Installation::new(environment));
-    let environment: EnvVars =
-        environment.iter().filter(|(name, _)| name != installed::ROOT_ENV).cloned().collect();
-    let mut values = RawValues::new(&SETTINGS, file.as_deref(), &environment, flags)?;
+fn raw_values(sources: &Sources) -> Result<RawValues, UsageError> {
+    let (installation, mut sources) = (Some(Installation::new(&sources.environment)), sources.clone());
+    sources.environment.retain(|(name, _)| name != installed::ROOT_ENV);
+    let mut values = RawValues::new(&SETTINGS, &sources)?;
     values.installation = installation;
     Ok(values)
 }

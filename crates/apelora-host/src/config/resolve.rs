@@ -13,6 +13,7 @@ pub(crate) use spelling::thousands_doubt;
 pub(crate) use spelling::truth;
 pub use spelling::{parse_duration, usual as usual_spelling};
 
+use super::Sources;
 use super::error::UsageError;
 use super::setting::{BMC_SECRET_PREFIX, CONFIG_FILE_ENV, ENV_PREFIX, Exposure, SettingSpec};
 use crate::upgrade::{REMOVED_SETTINGS, dry_run};
@@ -48,6 +49,7 @@ pub struct RawValues {
     values: BTreeMap<&'static str, Value>,
     /// The path of the configuration file. It is empty if there is none.
     file: PathBuf,
+    variable_files: Vec<(String, PathBuf)>,
     bmc_secrets: Vec<String>,
     /// The name and source of the former setting `dry_run`, if it is still there.
     pub(crate) dry_run: Option<String>,
@@ -70,18 +72,16 @@ impl RawValues {
     /// file.
     pub(crate) fn new(
         specs: &[&'static SettingSpec],
-        file: Option<&Path>,
-        environment: &[(OsString, OsString)],
-        flags: &[(&'static SettingSpec, String)],
+        Sources { file, environment, flags, variable_files }: &Sources,
     ) -> Result<Self, UsageError> {
-        let mut this = Self::default();
+        let mut this = Self { variable_files: variable_files.clone(), ..Self::default() };
         for setting in specs {
             if let Some(default) = setting.default() {
                 this.insert(setting, default.to_owned(), ValueSource::Default);
             }
         }
         let mut from_environment = Vec::new();
-        let mut file = file.map(Path::to_owned);
+        let mut file = file.clone();
         let has_config_flag = file.is_some();
         for (name, value) in environment {
             let name = name.to_string_lossy();
@@ -94,7 +94,8 @@ impl RawValues {
             }
             let text = value.to_str().ok_or_else(|| {
                 UsageError::new(format_args!(
-                    "{name} (environment): not valid UTF-8; set it to plain text or unset it"
+                    "{}: not valid UTF-8; set it to plain text or unset it",
+                    this.variable_label(&name)
                 ))
             })?;
             if name == CONFIG_FILE_ENV {
@@ -104,7 +105,7 @@ impl RawValues {
                 continue;
             }
             if name == dry_run::VARIABLE {
-                this.dry_run = Some(format!("{name} (environment)"));
+                this.dry_run = Some(this.variable_label(&name));
             }
             if REMOVED_SETTINGS.iter().any(|removed| env_name(removed) == name) {
                 continue;
@@ -116,7 +117,10 @@ impl RawValues {
             let setting = setting.ok_or_else(|| {
                 let key = name[ENV_PREFIX.len()..].to_ascii_lowercase();
                 let hint = suggestion(specs, &key, SettingSpec::env);
-                UsageError::new(format_args!("{name} (environment): no such setting; {hint}, or unset it"))
+                UsageError::new(format_args!(
+                    "{}: no such setting; {hint}, or unset it",
+                    this.variable_label(&name)
+                ))
             })?;
             from_environment.push((setting, text.to_owned()));
         }
@@ -213,10 +217,18 @@ impl RawValues {
         let source = self.source(setting);
         let name = match source {
             ValueSource::Default | ValueSource::File => setting.to_string(),
-            ValueSource::Environment => setting.env(),
+            ValueSource::Environment => return self.variable_label(&setting.env()),
             ValueSource::Flag => format!("--{}", setting.flag()),
         };
         format!("{name} ({})", self.describe_source(source))
+    }
+
+    /// Names a variable, and the installed file or the environment that has it.
+    fn variable_label(&self, name: &str) -> String {
+        match self.variable_files.iter().find(|(known, _)| known == name) {
+            Some((_, file)) => format!("{name} ({})", file.display()),
+            None => format!("{name} (environment)"),
+        }
     }
 
     fn source(&self, setting: &SettingSpec) -> ValueSource {

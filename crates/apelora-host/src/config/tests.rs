@@ -37,6 +37,7 @@ fn sources(file: Option<&str>, environment: &[(&str, &str)], flags: &[(&str, &st
         file,
         environment: environment.iter().chain(strategy).map(|(k, v)| (k.into(), v.into())).collect(),
         flags: flags.iter().map(|(k, v)| (find(k).unwrap(), (*v).to_owned())).collect(),
+        variable_files: Vec::new(),
     }
 }
 
@@ -301,7 +302,8 @@ fn the_variables_of_a_kubernetes_service_are_no_settings() {
 
 fn text_of(name: &str, given: &str) -> String {
     let setting = find(name).unwrap();
-    let values = resolve::RawValues::new(&SETTINGS, None, &[], &[(setting, given.to_owned())]).unwrap();
+    let sources = Sources { flags: vec![(setting, given.to_owned())], ..Sources::default() };
+    let values = resolve::RawValues::new(&SETTINGS, &sources).unwrap();
     values.text(setting).unwrap()
 }
 
@@ -359,7 +361,7 @@ fn contradictions_are_refused() {
 
 #[test]
 fn the_server_needs_an_auth_strategy() {
-    let nothing = Sources { file: None, environment: Vec::new(), flags: Vec::new() };
+    let nothing = Sources::default();
     let line = load::<ServerOptions>(&nothing).map(drop).unwrap_err().to_string();
     assert!(line.starts_with("auth_strategy: not set; "), "{line}");
     assert!(["http_basic", "keystone", "noauth"].iter().all(|choice| line.contains(choice)), "{line}");

@@ -150,9 +150,8 @@ fn require_no_leader() -> Result<(), CommandError> {
     let leader =
         sql("SELECT host FROM apelora.apelora_leader_lease WHERE expires_at > @@timestamp * 1000000");
     leader.unwrap_or_default().first().map_or(Ok(()), |host| {
-        Err(CommandError::escaped(format_args!(
-            "the worker on {host} leads; on every host, first run `systemctl stop apelora-worker apelora-server`"
-        )))
+        Err(CommandError::escaped(format_args!("the worker on {host} leads; on every host, first run:"))
+            .advising("systemctl stop apelora-worker apelora-server"))
     })
 }
 
@@ -166,9 +165,8 @@ impl Loaded {
     /// Checks and loads a dump.
     pub fn new(file: &Path) -> Result<Self, CommandError> {
         if !node::status().is_some_and(|status| status.is_primary()) {
-            return Err(CommandError::escaped(
-                "the database of this host has no quorum; see `apelora-galera status`",
-            ));
+            return Err(CommandError::escaped("the database of this host has no quorum; see:")
+                .advising("apelora-galera status"));
         }
         require_no_leader()?;
         check(file)?;

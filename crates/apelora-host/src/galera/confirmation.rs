@@ -55,9 +55,10 @@ pub fn confirm_blocking(galera: &Galera) -> Result<(), CommandError> {
 pub(crate) async fn confirm(galera: &Galera, peers: Option<&Peers>) -> Result<(), CommandError> {
     timeout(TIMEOUT, collect(galera, peers)).await.ok().flatten().ok_or_else(|| {
         CommandError::escaped(
-            "the outcome is unknown: the change was made, but too few database hosts have confirmed it, so a server \
-             failure could undo it. `apelora host list` shows the hosts' agents",
+            "the outcome is unknown: the change was made, but too few database hosts have confirmed it, so a \
+             server failure could undo it; see the hosts' agents:",
         )
+        .advising("apelora host list")
     })
 }
 

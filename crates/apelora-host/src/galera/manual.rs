@@ -26,8 +26,9 @@ const BLOCKED_TIMEOUT: Duration = Duration::from_secs(20);
 pub fn rejoin(galera: &Galera) -> Result<(), CommandError> {
     if node::status().is_some_and(|status| status.is_primary()) {
         return Err(CommandError::escaped(
-            "the database of this host works; to give up its data, first run `systemctl stop mariadb`",
-        ));
+            "the database of this host works; to give up its data, first run:",
+        )
+        .advising("systemctl stop mariadb"));
     }
     programs::systemctl(&["stop", MARIADB])?;
     galera.discard_damaged_record()?;
@@ -101,8 +102,9 @@ pub fn order(
         || CommandError::escaped("this host's agent does not answer. Run: systemctl restart apelora-agent");
     let peers = Peers::of(galera)?.ok_or_else(|| {
         CommandError::escaped(
-            "this host has no shared configuration, and therefore no agent. Finish `apelora setup`",
+            "this host has no shared configuration, and therefore no agent; finish its setup:",
         )
+        .advising("apelora setup")
     })?;
     let check = || {
         check_lost(galera, &lost)?;

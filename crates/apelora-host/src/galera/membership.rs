@@ -64,9 +64,8 @@ pub fn create(installation: &Installation, hosts: &[Ipv4Addr], replaces: bool) -
     if !node::wait_until(Duration::from_secs(60), || {
         node::status().is_some_and(|it| it.get("wsrep_ready") == "ON")
     }) {
-        return Err(CommandError::escaped(
-            "the database has started, but takes no statements; see `journalctl -u mariadb`",
-        ));
+        return Err(CommandError::escaped("the database has started, but takes no statements; see:")
+            .advising("journalctl -u mariadb"));
     }
     sql("CREATE DATABASE IF NOT EXISTS apelora CHARACTER SET utf8mb4")?;
     for (_, user) in SERVICES {
@@ -152,9 +151,8 @@ pub(super) fn link_socket(installation: &Installation, data: &DataDirectory) -> 
 /// If `replaces`, the database that `leave` has left is accepted, and dumped under a name that begins with `prefix`.
 fn prepare(installation: &Installation, replaces: bool, prefix: &str) -> Result<DataDirectory, CommandError> {
     if installation.root().join(GALERA_CONFIG).exists() {
-        return Err(CommandError::escaped(
-            "this host has a replicated database already; see `apelora-galera status`",
-        ));
+        return Err(CommandError::escaped("this host has a replicated database already; see:")
+            .advising("apelora-galera status"));
     }
     let data = DataDirectory::find()?;
     link_socket(installation, &data)?;
@@ -288,8 +286,9 @@ fn may_start_alone(own: Ipv4Addr, pem: &str) -> Result<bool, CommandError> {
         && let Some(host) = running_nodes(others)?.first()
     {
         return Err(CommandError::escaped(format_args!(
-            "the database of {host} runs without this host; run `apelora-galera leave` there first"
-        )));
+            "the database of {host} runs without this host; first run there:"
+        ))
+        .advising("apelora-galera leave"));
     }
     Ok(DataDirectory::find()?.grastate()?.lines().any(|line| line.trim_end() == "safe_to_bootstrap: 1"))
 }

@@ -73,7 +73,8 @@ impl Galera {
     /// Like [`Self::find`], for a command that cannot do without.
     pub fn required(installation: &Installation) -> Result<Self, CommandError> {
         Self::find(installation)?.ok_or_else(|| {
-            CommandError::escaped("this host has no replicated database; `apelora setup` creates one")
+            CommandError::escaped("this host has no replicated database; to create one, run:")
+                .advising("apelora setup")
         })
     }
 

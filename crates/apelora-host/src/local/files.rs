@@ -80,9 +80,10 @@ impl Files {
         match (optional(access.open(&path)), server, worker) {
             (Ok(Some(_)), Some(server), Some(worker)) => Ok(Self { installation, server, worker }),
             (Ok(_), ..) => Err(CommandError::escaped(format_args!(
-                "the package is not installed: {} or the services' users are missing; run `apt install ./apelora_*.deb`",
+                "the package is not installed: {} or the services' users are missing; run:",
                 path.display()
-            ))),
+            ))
+            .advising("apt install ./apelora_*.deb")),
             (Err(error), ..) => Err(CommandError::escaped(format_args!(
                 "{} cannot be changed: {error}; run the command as root",
                 path.display()

@@ -82,8 +82,9 @@ impl Services {
             if let Some(setting) = setting_in_unit(&command, &variables, &files) {
                 return Err(CommandError::escaped(format_args!(
                     "the unit {unit} has {setting}, which setup would neither see nor pass on to other hosts; move that \
-                     to the files in /etc/apelora, and remove it with `systemctl edit {unit}`"
-                )));
+                     to the files in /etc/apelora, and remove it with:"
+                ))
+                .advising(format_args!("systemctl edit {unit}")));
             }
         }
         let is_used =

@@ -131,7 +131,7 @@ impl Settings {
         fn check<C: Configuration>(toml: &Path, variables: &str) -> Result<C, CommandError> {
             let variables = env_file::parse(variables).variables.into_iter();
             let environment = variables.map(|(name, value)| (name.into(), value.into())).collect();
-            Ok(config::load(&Sources { file: Some(toml.to_owned()), environment, flags: Vec::new() })?.0)
+            Ok(config::load(&Sources { file: Some(toml.to_owned()), environment, ..Sources::default() })?.0)
         }
         // systemd provides these files only while the service runs.
         let is_credential = |name| self.get(name).is_some_and(|path| path.starts_with("/run/credentials/"));

@@ -59,10 +59,8 @@ impl Snapshot {
         let stored =
             self.files.get(&path).map(|file| passwords(&file.content)).unwrap_or(Some(BTreeMap::new()));
         let stored = stored.ok_or_else(|| {
-            CommandError::escaped(format_args!(
-                "{} cannot be read; `apelora bmc check` says why",
-                path.display()
-            ))
+            CommandError::escaped(format_args!("{} cannot be read; see why:", path.display()))
+                .advising("apelora bmc check")
         })?;
         items.extend(stored.into_iter().map(|(name, password)| (Key::Password(name), password)));
         if let Some((hosts, key)) =

@@ -90,9 +90,10 @@ impl Draft {
         let (joined, snapshot) = State(&files).with_files()?;
         if joined.edits(&snapshot.items()?).contains_key(&key) {
             return Err(CommandError::escaped(format_args!(
-                "{} was edited on this host; run `apelora config apply` or `apelora config revert` first",
+                "{} was edited on this host; first take that back with `apelora config revert`, or run:",
                 original.display()
-            )));
+            ))
+            .advising("apelora config apply"));
         }
         draft.shared = Some(Copies { scratch: Scratch::new(&files)?, files, joined, snapshot });
         draft.fill().map_err(|error| CommandError::Failed(format!("nothing was changed: {error}")))?;

@@ -175,9 +175,10 @@ impl State<'_> {
         self.refuse_if_left()?;
         self.joined()?.ok_or_else(|| {
             CommandError::escaped(
-                "this host shares no configuration. If no host does, begin with `apelora config share`. Otherwise run the \
-                 command on a host that has joined",
+                "this host shares no configuration; run the command on a host that has joined, or if there is none, \
+                 begin with:",
             )
+            .advising("apelora config share")
         })
     }
 

@@ -1,5 +1,6 @@
 //! Refuses the changes that Ironic allows only because a typed hold has set the flag.
 
+use apelora_api::ShortRefusal;
 use apelora_maintenance::flag_permission::{self, Request};
 use apelora_maintenance::{Authority, Entry, LockedNode, MIGRATION, Operation, RefusedRequest, Stamp, plan};
 use apelora_store::{Cell, LockedRow, NodeColumn, NodeKey, NodePart, NodeRow};
@@ -109,11 +110,17 @@ fn sole_holds(node: &LockedNode, stamp: &Stamp) -> Option<Vec<Entry>> {
 
 fn refusal(caller: &Caller, node: &LockedNode, request: Request, holds: &[Entry], text: &str) -> ApiError {
     let actor = authorise::authority(caller, &node.node);
+    let name = super::maintenance::command_argument(&node.node);
+    let short = ShortRefusal::new(format!(
+        "in its present state, {name} allows this change only in maintenance, and a hold does not give that \
+         permission; if you mean it, first run:"
+    ))
+    .advising(format!("apelora node maintenance set {name}"));
     ApiError::conflict(format!(
         "{}. Ironic allows this only in maintenance, and a hold does not give that permission. If you mean it, run \
          `maintenance set` first. Afterwards, release its legacy entry with `maintenance remove NODE UUID`, because \
          `maintenance unset` also releases other people's holds that have no reference.",
         text.trim_end_matches('.')
     ))
-    .traced(RefusedRequest::new(&actor, &node.node, request.into(), holds))
+    .shortened(short).traced(RefusedRequest::new(&actor, &node.node, request.into(), holds))
 }

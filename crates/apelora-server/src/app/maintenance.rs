@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use apelora_api::ShortRefusal;
 use apelora_fencing::MemberName;
 use apelora_maintenance::{
     Authority, Denial, Entry, LockedNode, NodeFacts, Operation, Plan, RefusedRequest, Scope, Stamp,
@@ -268,23 +269,41 @@ pub(super) fn plan_operation(
         _ => "release",
     };
     let trace = |holds: Vec<&Entry>| RefusedRequest::new(&authority, &current.node, request, holds);
-    let left_in_place = |refused: &[&Entry]| match operation {
-        Operation::ReleaseAll => describe_unreleased(current, refused, &authority),
-        _ => String::new(),
+    let (node, is_unset) = (command_argument(&current.node), *operation == Operation::ReleaseAll);
+    let lead = if is_unset { "nothing was released, because " } else { "" };
+    let refuse = |text: String, obstacle: &str, short: ShortRefusal, holds: Vec<&Entry>| {
+        let is_releasable =
+            |entry: &&Entry| entry.entry_type == entry_types::LEGACY && !holds.contains(entry);
+        let short = match current.entries.iter().find(is_releasable).filter(|_| is_unset) {
+            Some(legacy) => ShortRefusal::new(format!(
+                "{lead}{obstacle}; to release only what `maintenance set` has added, run:"
+            ))
+            .advising(format!("apelora node maintenance remove {node} {}", legacy.uuid)),
+            None => short,
+        };
+        let unreleased =
+            if is_unset { describe_unreleased(current, &holds, &authority) } else { String::new() };
+        ApiError::forbidden(text + &unreleased).shortened(short).traced(trace(holds))
     };
     let plan = plan(operation, current, &authority, &mut may_release, stamp).map_err(|denial| {
-        let Denial::Blocked(blockers) = &denial else { return ApiError::from(denial) };
+        let Denial::Blocked(blockers) = &denial else {
+            let short = ShortRefusal::of_denial(&denial, node);
+            return ApiError::from(denial).shortened(short);
+        };
         let is_blocker = |entry: &&Entry| blockers.iter().any(|blocker| blocker.uuid == entry.uuid);
-        let holds: Vec<_> = current.entries.iter().chain(&current.planned).filter(is_blocker).collect();
-        ApiError::forbidden(format!("{denial}{}", left_in_place(&holds))).traced(trace(holds))
+        let holds = current.entries.iter().chain(&current.planned).filter(is_blocker).collect();
+        let short = ShortRefusal::blocked(lead, blockers, node);
+        refuse(denial.to_string(), &ShortRefusal::obstacles(blockers, node), short, holds)
     })?;
-    match machine_accounts::find_forbidden(caller, operation, current, &plan) {
-        Some(entry) => {
-            let text = machine_accounts::refusal(caller, current, entry) + &left_in_place(&[entry]);
-            Err(ApiError::forbidden(text).traced(trace(vec![entry])))
-        }
-        None => Ok(plan),
-    }
+    let Some(entry) = machine_accounts::find_forbidden(caller, operation, current, &plan) else {
+        return Ok(plan);
+    };
+    let obstacle = format!(
+        "{} is in machine_accounts, and only a person may release the {} entry of {node}",
+        caller.name, entry.entry_type
+    );
+    let short = ShortRefusal::listing(&format!("{lead}{obstacle}"), node);
+    Err(refuse(machine_accounts::refusal(caller, current, entry), &obstacle, short, vec![entry]))
 }
 
 /// Continues the refusal of an `unset` with the entries that stay although they were not `refused`.
@@ -317,7 +336,7 @@ fn describe_unreleased(node: &LockedNode, refused: &[&Entry], caller: &Authority
 }
 
 /// The node's name, or its UUID if a shell or the command would interpret the name.
-fn command_argument(node: &NodeFacts) -> &str {
+pub(super) fn command_argument(node: &NodeFacts) -> &str {
     node.name.as_deref().filter(|name| shell_quote(name) == *name).unwrap_or(&node.uuid)
 }
 

@@ -1,6 +1,8 @@
 //! Keeps power locks off nodes that only look like a member's, and says how to bind a member to a node.
 
+use apelora_api::ShortRefusal;
 use apelora_fencing::MemberName;
+use apelora_status::foreign_text::shell_quote;
 use apelora_store::{MemberNode, NodeColumn, NodeKey, NodeRow, Store};
 
 use super::{App, store_error};
@@ -25,10 +27,15 @@ impl App {
                 format!("{}. Then lock it with {start}", binding_remedy(&self.store, &member, &own).await?)
             }
         };
-        Err(ApiError::conflict(format!(
+        let short = ShortRefusal::new(format!(
+            "this node has the name of the cluster member {member}, but is not bound to it; to lock the member, run:"
+        ))
+        .advising(format!("apelora member work start {} --reason TEXT", shell_quote(&member)));
+        let text = format!(
             "No power lock was set: node {} has the name of the cluster member {member}, but is not bound to it. {remedy}",
             node.text(NodeColumn::Uuid).unwrap_or_default()
-        )))
+        );
+        Err(ApiError::conflict(text).shortened(short))
     }
 }
 

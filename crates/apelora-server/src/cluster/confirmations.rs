@@ -7,13 +7,14 @@
 //! * Its entry in the BMC map is correct again.
 
 use apelora_api::{
-    BootEnded, ConfirmOff, ConfirmedOff, Dismiss, Dismissed, EndBoot, RestoreReport, ShutdownLock,
-    TakeShutdownLock, TrustAgain, Trusted,
+    BootEnded, ConfirmOff, ConfirmedOff, Dismiss, Dismissed, EndBoot, RestoreReport, ShortRefusal,
+    ShutdownLock, TakeShutdownLock, TrustAgain, Trusted,
 };
 use apelora_fencing::ReasonCode;
 use apelora_fencing::ids::{Incarnation, MemberName};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_maintenance::{Authority, NodeFacts, Scope};
+use apelora_status::foreign_text::shell_quote;
 use apelora_status::text::ReasonText as _;
 use apelora_store::{MemberFlag, OffConfirmation, OperatorWriteError};
 use axum::extract::Path;
@@ -110,10 +111,14 @@ fn conflict_if_running(
          twice and destroy their data. Check the server. Only if you see that it is off",
         current.brief,
     );
-    let command = format!("apelora member confirm-off {member} --although-it-reads-on");
+    let command = format!("apelora member confirm-off {} --although-it-reads-on", shell_quote(member));
     let code = ReasonCode::ReadsOn.as_str();
     let text = format!("{code}: {warning}, say so with \"although_it_reads_on\": true, or `{command}`");
-    Some(ApiError::reworded(StatusCode::CONFLICT, text, format!("{warning}, tick the box.")))
+    let short = ShortRefusal::new(format!(
+        "{member} is not confirmed off: {evidence}, so its instances could run twice; only if you see that it is off, run:"
+    ));
+    let refusal = ApiError::reworded(StatusCode::CONFLICT, text, format!("{warning}, tick the box."));
+    Some(refusal.shortened(short.advising(command).with_code(code)))
 }
 
 /// Confirms that a member is hung rather than booting. Apelora may then power it off.
@@ -234,11 +239,10 @@ pub(super) async fn trust(call: AllowedRequest, Path(name): Path<String>) -> Res
         Ok(was_distrusted) => was_distrusted,
         Err(OperatorWriteError::Refused(code)) => {
             let text = format!(
-                "Member {member} stays distrusted: its BMC said Off when it was last read, while the cluster saw the \
-                 member Online. Correct cables, address or UUID, wait until the worker has read the BMC again (at most 15 \
-                 minutes), and repeat this"
+                "Member {member} stays distrusted, because its BMC last read Off while it was Online; correct cables, \
+                 address or UUID, and repeat this after the worker's next reading, within 15 minutes"
             );
-            return Err(ApiError::coded(StatusCode::CONFLICT, code.as_str(), &text));
+            return Err(ApiError::coded_conflict(code.as_str(), ShortRefusal::new(text)));
         }
         Err(other) => return Err(database_error(&other, &member)),
     };
@@ -318,14 +322,24 @@ pub(super) fn parse_reason(body: &Map<String, Value>) -> Result<String, ApiError
 /// Creates the 409 for a confirmation that the store refused. The message starts with the reason code, so
 /// that programs can parse it.
 fn conflict_error(member: &MemberName, incarnation: Incarnation, code: ReasonCode) -> ApiError {
-    let sentence = match code {
-        ReasonCode::BackOnline => format!(
-            "Member {member} was seen Online again since incarnation {} was shown to you. Check it again",
-            incarnation.0
+    let (text, cause) = match code {
+        ReasonCode::BackOnline => {
+            let seen = format!("Member {member} was seen Online again since incarnation {} was shown to you", incarnation.0);
+            (format!("{seen}. Check it again"), format!("{seen}; check it again:"))
+        }
+        other => (
+            format!("Member {member} is not confirmed off: {} {}", other.sentence(), other.remedy()),
+            match other {
+                ReasonCode::SeenOnline => format!(
+                    "{member} is not confirmed off, because it was Online when a worker last read the cluster; if it does \
+                     not run, wait until it is listed as Offline:"
+                ),
+                _ => other.sentence().to_owned(),
+            },
         ),
-        other => format!("Member {member} is not confirmed off: {} {}", other.sentence(), other.remedy()),
     };
-    ApiError::coded(StatusCode::CONFLICT, code.as_str(), &sentence)
+    let short = ShortRefusal::new(cause).advising(format!("apelora member show {}", shell_quote(member)));
+    ApiError::coded(StatusCode::CONFLICT, code.as_str(), &text).shortened(short.with_code(code.as_str()))
 }
 
 fn database_error(failure: &OperatorWriteError, member: &MemberName) -> ApiError {

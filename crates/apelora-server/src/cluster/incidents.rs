@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use apelora_api::{AuditRow, FenceRecord, IncidentDetail, Incidents};
+use apelora_api::{AuditRow, FenceRecord, IncidentDetail, Incidents, ShortRefusal};
 use apelora_fencing::MemberName;
 use apelora_incidents::{Failure, Newest, PastProof, iso, not_watched_secs, parse_id, unix_time, utc};
 use apelora_status::outage::{CLUSTER, DELIVERED, Outage, UnixTime, WATCH_RESUMED};
@@ -81,8 +81,10 @@ pub(super) async fn show(
 ) -> Result<Json<IncidentDetail>, ApiError> {
     call.request.query().deny_unknown(&[])?;
     let not_found = || {
-        ApiError::not_found(
-            "No incident has this id. A server that answers again within seconds leaves none. `apelora incident list` shows the ids",
+        let cause = "No incident has this id, and an outage of a few seconds leaves none; see the ids:";
+        ApiError::short(
+            http::StatusCode::NOT_FOUND,
+            ShortRefusal::new(cause).advising("apelora incident list"),
         )
     };
     let key = parse_id(&id).ok_or_else(not_found)?;

@@ -1,6 +1,6 @@
 //! Keeps the last power lock on a member that is offline and not fenced, because it may be booting.
 
-use apelora_api::Member;
+use apelora_api::{Member, ShortRefusal};
 use apelora_maintenance::Plan;
 use apelora_status::foreign_text::shell_quote;
 use http::StatusCode;
@@ -9,6 +9,8 @@ use uuid::Uuid;
 use super::members;
 use crate::app::App;
 use crate::error::ApiError;
+
+const CODE: &str = "needs_lock";
 
 /// A member that needs one of the power locks of a node.
 pub(crate) struct NeededLock(Member);
@@ -33,7 +35,44 @@ impl NeededLock {
         if plan.entries().iter().any(|entry| entry.locks_power() && !entry.is_shutdown_lock()) {
             return Ok(());
         }
-        Err(ApiError::coded(StatusCode::CONFLICT, "needs_lock", &self.explanation()))
+        Err(ApiError::coded(StatusCode::CONFLICT, CODE, &self.explanation())
+            .shortened(self.short().with_code(CODE)))
+    }
+
+    fn short(&self) -> ShortRefusal {
+        let Self(member) = self;
+        let (name, quoted) = (&member.name, shell_quote(&member.name));
+        if member.condition.may_be_booting {
+            let cause = format!(
+                "{name} may be booting, so its lock stays until it is back; if you see that it hangs, run:"
+            );
+            return ShortRefusal::new(cause).advising(format!("apelora member end-boot {quoted}"));
+        }
+        let risk = match member.is_evacuated() {
+            true => "its instances cannot come back yet".to_owned(),
+            false => format!("without its lock, Apelora may power it off {}", self.when()),
+        };
+        let caveat = if self.lacks_bmc() {
+            " (no BMC is known to work, so fencing may need `confirm-off`)"
+        } else {
+            ""
+        };
+        ShortRefusal::new(format!(
+            "{name} is not Online: {risk}{caveat}; wait until it is back, or if it has failed and nobody works on it, run:"
+        ))
+        .advising(format!("apelora member work stop {quoted} --switch-off"))
+    }
+
+    fn when(&self) -> &'static str {
+        if self.0.is_shutting_down() {
+            "when its boot time has passed"
+        } else {
+            "at once, even while it boots"
+        }
+    }
+
+    fn lacks_bmc(&self) -> bool {
+        self.0.provider.is_none() || self.0.check.as_ref().is_some_and(|check| !check.good)
     }
 
     fn explanation(&self) -> String {
@@ -51,13 +90,8 @@ impl NeededLock {
         if member.is_evacuated() {
             return format!("{name} does not answer, so its instances cannot come back yet. {wait} {insist}");
         }
-        let when = if member.is_shutting_down() {
-            "when its boot time has passed"
-        } else {
-            "at once, even while it boots"
-        };
-        let lacks_bmc = member.provider.is_none() || member.check.as_ref().is_some_and(|check| !check.good);
-        let caveat = match lacks_bmc {
+        let when = self.when();
+        let caveat = match self.lacks_bmc() {
             true => format!(
                 ". That releases the lock, but no BMC is known to work for a power-off. If you see that it is off: \
                  `apelora member confirm-off {quoted}`"

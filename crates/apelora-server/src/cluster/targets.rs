@@ -1,6 +1,8 @@
 //! Handlers for the targets of messages. No response, log line or audit row has more of an address than its host.
 
-use apelora_api::{NewTarget, RemovedTarget, Target, TargetKind, Targets, TestTarget, TestedTarget};
+use apelora_api::{
+    NewTarget, RemovedTarget, ShortRefusal, Target, TargetKind, Targets, TestTarget, TestedTarget,
+};
 use apelora_delivery::{Destination, InvalidTarget, PAGERDUTY_ADDRESS};
 use apelora_maintenance::json;
 use apelora_store::{OperatorWriteError, StoredTarget, TargetSettings};
@@ -72,7 +74,7 @@ pub(super) async fn add(call: AllowedRequest) -> Result<Response, ApiError> {
     }
     let store = call.app.store();
     if store.targets().await.map_err(store_error)?.len() >= TARGETS_MAX {
-        return Err(ApiError::conflict(format!("There are {TARGETS_MAX} targets already. Remove one first")));
+        return Err(ApiError::conflict(format!("There are {TARGETS_MAX} targets already; remove one first")));
     }
     let settings = TargetSettings {
         name: new.name.clone(),
@@ -84,7 +86,7 @@ pub(super) async fn add(call: AllowedRequest) -> Result<Response, ApiError> {
     let operator = authority(&call);
     if !store.add_target(&settings, &operator, &call.app.stamp()).await.map_err(write_error)? {
         return Err(ApiError::conflict(format!(
-            "A target with the name {} exists already. Choose another name, or remove that target first",
+            "A target with the name {} exists already; choose another name, or remove that target first",
             new.name
         )));
     }
@@ -167,7 +169,8 @@ async fn find(call: &AllowedRequest, name: &str) -> Result<StoredTarget, ApiErro
 }
 
 fn not_found() -> ApiError {
-    ApiError::not_found("No target has this name. `apelora notify list` shows the names")
+    let short = ShortRefusal::new("No target has this name; see the names:");
+    ApiError::short(StatusCode::NOT_FOUND, short.advising("apelora notify list"))
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "handed to map_err")]

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use apelora_api::{LockIfSafe, TakenLock, WorkSafety};
+use apelora_api::{LockIfSafe, ShortRefusal, TakenLock, WorkSafety};
 use apelora_fencing::MemberName;
 use apelora_maintenance::entry_types::POWER_LOCK;
 use apelora_maintenance::{NewEntry, Operation, json};
 use apelora_status::condition::ServerState;
 use apelora_verdict::{PlannedWork, Quorums};
 use axum::extract::Path;
-use http::StatusCode;
+
 use serde_json::{Map, Value};
 use tokio::time::{Instant, sleep};
 
@@ -115,7 +115,7 @@ async fn safe_snapshot(app: &App, name: &str) -> Result<(ClusterSnapshot, Member
         let has_lost_leader = waited >= POLL_INTERVAL && !snapshot.cluster.leader().sees_members();
         if has_lost_leader || (waited >= PASS_WAIT && !is_fresh) {
             let text = "NOT checked: the other servers, because the leader has stopped reporting. See `apelora status`.";
-            return Err(ApiError::coded(StatusCode::CONFLICT, LockIfSafe::NOT_CHECKED, text));
+            return Err(ApiError::coded_conflict(LockIfSafe::NOT_CHECKED, ShortRefusal::new(text)));
         }
         let objections =
             with_work(&snapshot, &member, |work| work.objections_to_conditional_lock()).unwrap_or_default();
@@ -129,7 +129,7 @@ async fn safe_snapshot(app: &App, name: &str) -> Result<(ClusterSnapshot, Member
 }
 
 fn not_safe(objections: &str) -> ApiError {
-    ApiError::coded(StatusCode::CONFLICT, "not_safe", objections)
+    ApiError::coded_conflict("not_safe", ShortRefusal::new(objections))
 }
 
 /// The planner checks the planned end.

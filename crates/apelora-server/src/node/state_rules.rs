@@ -125,11 +125,15 @@ pub(crate) fn check_deletable(row: &NodeRow, entries: &[Entry]) -> Result<(), Ap
     if entries.is_empty() {
         return Err(error);
     }
+    let short = apelora_api::ShortRefusal::new(
+        "the node is in use, and a hold does not make it deletable; undeploy it, or to delete it as it is, with everybody's \
+         holds, first run:",
+    )
+    .advising(format!("apelora node maintenance set {uuid}"));
     Err(ApiError::conflict(format!(
         "{}. A hold does not make the node deletable: undeploy it first, or run `maintenance set` to delete it as it \
          is. The deletion also ends other people's holds.",
-        error.text().unwrap_or_default().trim_end_matches('.')
-    )))
+        error.text().unwrap_or_default().trim_end_matches('.'))).shortened(short))
 }
 
 /// Checks that the node has no instance and is in a state in which it can be deleted.

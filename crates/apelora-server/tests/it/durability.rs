@@ -28,7 +28,8 @@ async fn change_is_acknowledged_only_after_its_confirmation() {
         lab.node(node).await;
     }
     lab.entry("a", "operator_hold", "made").await;
-    let release = || lab.call("DELETE", "/v1/nodes/a/maintenance/6c2e3f0a-5d1b-4c7e-9a42-0b8f1d3e5a77", None);
+    // Clients send this release to confirm the entries, if policy forbids the list.
+    let release = || lab.call("DELETE", "/v1/nodes/a/maintenance/00000000-0000-0000-0000-000000000000", None);
     release().await.expect(404);
     let list = || lab.call("GET", "/apelora/v1/maintenance?confirmed=true", None);
     list().await.expect(200);

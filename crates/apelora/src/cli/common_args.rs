@@ -60,7 +60,12 @@ impl<C: Configuration> ConfigArgs<C> {
     }
 
     fn sources(&self, environment: EnvVars) -> config::Sources {
-        config::Sources { file: self.config.clone(), environment, flags: self.settings.values.clone() }
+        config::Sources {
+            file: self.config.clone(),
+            environment,
+            flags: self.settings.values.clone(),
+            variable_files: Vec::new(),
+        }
     }
 }
 

@@ -66,6 +66,15 @@ pub(crate) fn public_command() -> Command {
         .subcommands(all.get_subcommands().filter(|command| !command.is_hide_set()).cloned())
 }
 
+/// Whether `line` runs a command of this program that has `option`, such as `--endpoint`.
+pub(crate) fn has_option(line: &str, option: &str) -> bool {
+    let (program, mut words) = (Cli::command(), line.strip_prefix("apelora ").unwrap_or_default().split(' '));
+    let path = std::iter::successors(Some(&program), |command| command.find_subcommand(words.next()?));
+    path.flat_map(Command::get_arguments)
+        .filter_map(|arg| arg.get_long())
+        .any(|long| option.strip_prefix("--") == Some(long))
+}
+
 /// Adds examples, aliases and `-f` to the command at `path` and to all commands below it.
 fn with_conventions(mut command: Command, path: &str) -> Command {
     if let Some(examples) = examples::for_command(path, command.has_subcommands()) {

@@ -9,7 +9,7 @@ use crate::{logging, sharing};
 pub(super) fn run(environment: &EnvVars) -> Result<(), CommandError> {
     let files = Files::open(Installation::new(environment))?;
     let load = |file| {
-        config::load::<LogSettings>(&Sources { file, environment: environment.clone(), flags: Vec::new() })
+        config::load::<LogSettings>(&Sources { file, environment: environment.clone(), ..Sources::default() })
     };
     // With a mistake in the file, the agent still reports that.
     let (log, _) = load(Some(files.installation.file(NAMES[0]))).or_else(|_| load(None))?;

@@ -39,8 +39,10 @@ pub(super) fn load_mapped(
     let (config, _) = args.load(environment.clone())?;
     if Installed::read(&Installation::new(environment)).is_some_and(|own| own.role == Some(Role::Member)) {
         return Err(CommandError::escaped(
-            "this host runs no worker, and has no BMC passwords; run the command on one that `apelora host list` calls a worker",
-        ));
+            "this host runs no worker, and has no BMC passwords; run the command on a host that is listed as \
+             a worker:",
+        )
+        .advising("apelora host list"));
     }
     logging::init(&config.log);
     // The default is never used: this command's configuration requires a BMC map.
@@ -82,9 +84,10 @@ pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), Comma
         if format == Format::Json {
             print(format, "", &rows)?;
         }
-        return Err(CommandError::Failed(format!(
-            "the BMC map is empty: there is no BMC to power off {servers}. `apelora bmc add` asks for each"
-        )));
+        return Err(CommandError::escaped(format_args!(
+            "the BMC map is empty: there is no BMC to power off {servers}; to add each, run:"
+        ))
+        .advising("apelora bmc add"));
     }
     let mut text = render(&rows);
     if only.is_none() && !unmapped.is_empty() {

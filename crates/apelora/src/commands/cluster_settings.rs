@@ -53,9 +53,10 @@ impl ClusterSettings {
             let simulated = value(&settings.worker, "APELORA_INCUS_URL").unwrap_or_default();
             if !incus.urls.iter().all(|url| simulated.split(',').any(|own| own == url)) {
                 return Err(CommandError::escaped(
-                    "this API is a demo's, and the command would reach a cluster outside it. Run it in `apelora demo shell`, \
-                     as the user who started the demo",
-                ));
+                    "this API is a demo's, and the command would reach a cluster outside it; run it in the demo's shell, \
+                     as the user who started the demo:",
+                )
+                .advising("apelora demo shell"));
             }
         }
         Ok(incus)

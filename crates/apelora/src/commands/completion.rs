@@ -133,7 +133,7 @@ fn client() -> Option<Client> {
         environment.push(("APELORA_ENDPOINT".into(), endpoint.into()));
     }
     let file = typed_value("--config").map(Into::into);
-    let sources = Sources { file, environment: environment.clone(), flags: Vec::new() };
+    let sources = Sources { file, environment: environment.clone(), ..Sources::default() };
     let settings = config::load_installed::<ClientSettings>(sources, |_| {}).ok()?.config;
     let config = ClientUser::config_or_cloud(&environment, settings, |_| {}).ok()?;
     let retry = RetryPolicy { max_attempts: 1, ..RetryPolicy::default() };

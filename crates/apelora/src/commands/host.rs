@@ -190,9 +190,10 @@ fn check_seats<'a>(agents: &Agents<'_>, names: impl Iterator<Item = &'a String>)
     {
         None => Ok(()),
         Some((name, _)) => Err(CommandError::escaped(format_args!(
-            "nothing was changed: {name} runs, and is a member of the network lease. First run `incus cluster remove \
-             {name}`, or `apelora network-lease disable`"
-        ))),
+            "nothing was changed: {name} runs, and is a member of the network lease; disable the lease, or \
+             first run:"
+        ))
+        .advising(format_args!("incus cluster remove {name}"))),
     }
 }
 
@@ -247,9 +248,8 @@ fn add(
     let mut roster = agents.joined.version.roster();
     let answers = agents.ask_all::<HostReport>(roster.hosts.remove_entry(name), Request::Refresh)?;
     if answers.values().any(Result::is_ok) {
-        return Err(CommandError::escaped(format_args!(
-            "{name} has joined already; see `apelora host list`"
-        )));
+        return Err(CommandError::escaped(format_args!("{name} has joined already; see:"))
+            .advising("apelora host list"));
     }
     let version = &agents.joined.version;
     let is_member = (!members.is_empty()).then(|| members.iter().any(|member| member == name));
@@ -346,8 +346,9 @@ fn wait_for_worker(files: &Files, name: &str) -> Result<(), CommandError> {
         match agents.ask_all::<HostReport>(host.clone(), Request::Refresh)?.remove(name) {
             Some(Ok(HostReport { problem: Some(problem), .. })) => {
                 return Err(CommandError::escaped(format_args!(
-                    "{name}: {problem}. Fix that, and run `apelora setup` there"
-                )));
+                    "{name}: {problem}; fix that, and run there:"
+                ))
+                .advising("apelora setup"));
             }
             Some(Ok(report)) if report.version >= joined.version.number && !report.is_preparing => {
                 return print_line(&format!("{name} runs a worker."));
@@ -358,7 +359,6 @@ fn wait_for_worker(files: &Files, name: &str) -> Result<(), CommandError> {
             _ => std::thread::sleep(Duration::from_secs(2)),
         }
     }
-    Err(CommandError::escaped(format_args!(
-        "{name} is not ready yet; see `journalctl -u apelora-setup` there"
-    )))
+    Err(CommandError::escaped(format_args!("{name} is not ready yet; see there:"))
+        .advising("journalctl -u apelora-setup"))
 }

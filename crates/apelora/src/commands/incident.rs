@@ -55,9 +55,10 @@ pub(super) fn run(command: IncidentCommand, environment: EnvVars) -> Result<(), 
             };
             let (client, plain_format) = api_client::create(ClientArgs { config, output }, environment)?;
             let detail = block_on(find(&client, &incident))?.ok_or_else(|| {
-                CommandError::escaped(format!(
-                    "{incident} is neither the id of an incident nor a member that has had one. `apelora incident list` shows the ids"
+                CommandError::escaped(format_args!(
+                    "{incident} is neither the id of an incident nor a member that has had one; see the ids:"
                 ))
+                .advising("apelora incident list")
             })?;
             match format {
                 IncidentFormat::Markdown => print_raw(&markdown(&detail)),

@@ -31,10 +31,11 @@ pub(super) fn run(
         ));
     }
     if let Some(reading) = leases.readings.iter().find(|reading| !reading.has_healthy_observer()) {
-        return Err(CommandError::escaped(format!(
-            "this host does not renew its own lease in {}; see `sanlock client status -D`, or run this on another member",
+        return Err(CommandError::escaped(format_args!(
+            "this host does not renew its own lease in {}; run this on another member, or see:",
             reading.lockspace
-        )));
+        ))
+        .advising("sanlock client status -D"));
     }
     let hardware = runtime
         .block_on(ReportedHardware::read(&config.incus))

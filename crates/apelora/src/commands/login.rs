@@ -34,8 +34,8 @@ pub(super) fn log_in(args: LoginArgs, environment: EnvVars) -> Result<(), Comman
         && !accepts(&config, account.auth())?
     {
         return Err(CommandError::escaped(format_args!(
-            "{endpoint} does not accept {} with this password, and nothing was stored. Check both. If the server uses \
-             Keystone, set the OS_* variables instead",
+            "{endpoint} does not accept {} with this password, so nothing was stored; check both, or if the server \
+             uses Keystone, set the OS_* variables instead",
             account.user
         )));
     }

@@ -74,12 +74,13 @@ pub(super) fn require_ticket(reference: &str) -> Result<(), CommandError> {
         return Ok(());
     }
     Err(CommandError::usage(format_args!(
-        "nothing was changed: unrelated holds share the reference {MANUAL_REFERENCE}, so name the nodes too. \
-         `apelora hold list --ref {MANUAL_REFERENCE}` lists these holds"
-    )))
+        "nothing was changed: unrelated holds share the reference {MANUAL_REFERENCE}, so name the nodes \
+         too; see these holds:"
+    ))
+    .advising(format_args!("apelora hold list --ref {MANUAL_REFERENCE}")))
 }
 
-/// Returns a sentence, with a full stop before it, that names the references that look like `reference`, if any.
+/// Returns a parenthesis, with a space before it, that names the references that look like `reference`, if any.
 pub(super) fn similar_references(client: &Client, reference: &str) -> Result<String, CommandError> {
     let all = api_client::block_on(of_all_nodes(client, &EntryFilter::default()))?;
     let is_similar = |other: &&str| {
@@ -92,7 +93,7 @@ pub(super) fn similar_references(client: &Client, reference: &str) -> Result<Str
     Ok(if similar.is_empty() {
         String::new()
     } else {
-        format!(". Similar references: {}", similar.join(", "))
+        format!(" (similar references: {})", similar.join(", "))
     })
 }
 

@@ -2,11 +2,12 @@
 
 use std::cell::Cell;
 
-use apelora_client::api::{MaintenanceEntry, NewMaintenanceEntry};
+use apelora_client::api::{MaintenanceEntry, NewMaintenanceEntry, ShortRefusal};
 use apelora_client::{Client, ClientError};
 use apelora_maintenance::entry_types::{self, POWER_LOCK, SCHEDULED_WINDOW};
 use apelora_maintenance::json::format_iso;
 use apelora_maintenance::{Denial, Outcome, Scope};
+use apelora_status::foreign_text::shell_quote;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -14,7 +15,7 @@ use super::api_client;
 use super::entry_text::{self, HIDDEN};
 use super::maintenance::{self, if_readable};
 use super::maintenance_bulk::{self, NodeOutcome, NodeResult};
-use super::maintenance_preview::Preview;
+use super::maintenance_preview::{Preview, describe_denial};
 use crate::cli::{MaintenanceAddArgs, NodeSelectionArgs};
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
@@ -22,7 +23,7 @@ use crate::human_time::{Period, short_utc};
 use crate::output::{Format, print, print_message, terminal_width};
 use crate::printable::printable;
 use crate::table::render_fields;
-use crate::{prompt, system};
+use crate::{advice, prompt, system};
 
 const WINDOW_NOTE: &str = "A window ends by itself, even during work. Where Ironic manages the node, it then powers \
                            the server on again. For work on hardware, also add a power_lock.";
@@ -30,12 +31,15 @@ const WINDOW_NOTE: &str = "A window ends by itself, even during work. Where Iron
 const UNSET_NOTE: &str = "This hold has no reference, so a plain `maintenance unset` can release it. Operators can prevent \
                           that with --ref.";
 
-/// What became of the request on one node.
-enum Added {
-    /// The node has the requested entry. The text names the other windows of the same reference, if any.
-    Done(NodeOutcome, Box<MaintenanceEntry>, Option<String>),
-    /// Another entry is in the way. The text says which, and what to do.
-    Conflict(String),
+/// The code of a conflict that another `--ref` avoids.
+const NEEDS_REFERENCE: &str = "needs_reference";
+
+/// The requested entry on one node.
+struct Added {
+    result: NodeOutcome,
+    entry: MaintenanceEntry,
+    /// Names the other windows of the same reference, if any.
+    others: Option<String>,
 }
 
 /// The JSON of a single added entry.
@@ -90,7 +94,16 @@ fn add_to_nodes(
     let nodes = maintenance_bulk::select(&client, nodes, selection)?;
     let result = match nodes.as_slice() {
         [node] if is_single => {
-            print_added(format, api_client::block_on(addition.apply(&client, node))?)?;
+            let added = api_client::block_on(async {
+                let mut added = addition.apply(&client, node).await;
+                if let Err(ClientError::Refused(refusal)) = &mut added
+                    && refusal.has_code(NEEDS_REFERENCE)
+                {
+                    refusal.short.command = Some(advice::repeated_with("--ref TICKET"));
+                }
+                added
+            })?;
+            print_added(format, added)?;
             Ok(())
         }
         _ => {
@@ -147,15 +160,13 @@ impl Addition {
     async fn apply(&self, client: &Client, node: &str) -> Result<Added, ClientError> {
         let (added, request) = match (add(client, node, &self.request).await, &self.for_tenant) {
             (Err(ClientError::Refused(refusal)), Some(for_tenant))
-                if refusal.message == Denial::ReferenceNeedsSystemScope.to_string() =>
+                if refusal.has_code(ShortRefusal::NEEDS_SYSTEM_SCOPE) =>
             {
                 (add(client, node, for_tenant).await?, for_tenant)
             }
             (added, _) => (added?, &self.request),
         };
-        if matches!(added, Added::Done(..)) {
-            self.record_exposure(request);
-        }
+        self.record_exposure(request);
         Ok(added)
     }
 
@@ -168,7 +179,7 @@ impl Addition {
             }
             (planned, _) => (planned, &self.request),
         };
-        let (outcome, details) = describe_preview(client, request, planned, &entries).await?;
+        let (outcome, details) = describe_preview(client, node, request, planned, &entries).await?;
         if outcome != NodeOutcome::Refused {
             self.record_exposure(request);
         }
@@ -188,7 +199,9 @@ async fn add(client: &Client, node: &str, request: &NewMaintenanceEntry) -> Resu
     let is_amendable = entry_types::is_amendable(&request.entry_type, has_ticket);
     let before = if is_amendable { if_readable(rivals(client, node, request).await)? } else { None };
     let mut refusal = match client.add_entry(node, request).await {
-        Err(ClientError::Refused(refusal)) if refusal.status == 409 && !refusal.is_node_locked() => refusal,
+        Err(ClientError::Refused(refusal)) if refusal.status == 409 && refusal.short.entry.is_some() => {
+            refusal
+        }
         answer => {
             let entry = answer?;
             let outcome = match before.iter().flatten().find(|old| old.uuid == entry.uuid) {
@@ -200,24 +213,24 @@ async fn add(client: &Client, node: &str, request: &NewMaintenanceEntry) -> Resu
                 None => NodeOutcome::Held,
             };
             let others = other_windows(&entry, &before.unwrap_or_default());
-            return Ok(Added::Done(outcome, Box::new(entry), others));
+            return Ok(Added { result: outcome, entry, others });
         }
     };
     // Report the original refusal even if the entries cannot be read.
     let entries = rivals(client, node, request).await.unwrap_or_default();
-    let Some(existing) = entries.into_iter().find(|entry| refusal.message.contains(&entry.uuid)) else {
-        return Err(ClientError::Refused(refusal));
-    };
-    let Some(advice) = advice(client, request, &existing).await? else {
-        return Ok(Added::Done(NodeOutcome::Unchanged, Box::new(existing), None));
-    };
-    refusal.message.push_str(&reason_suffix(&existing));
-    Ok(Added::Conflict(format!("{refusal}. {advice}")))
+    if let Some(entry) = entries.into_iter().find(|entry| refusal.short.entry.as_ref() == Some(&entry.uuid)) {
+        let Some(short) = conflict(client, node, request, &entry).await? else {
+            return Ok(Added { result: NodeOutcome::Unchanged, entry, others: None });
+        };
+        *refusal.short = ShortRefusal { entry: Some(entry.uuid), ..short };
+    }
+    Err(ClientError::Refused(refusal))
 }
 
 /// Returns the outcome and the details for the planner's decision. `entries` are those of [`rivals`].
 async fn describe_preview(
     client: &Client,
+    node: &str,
     request: &NewMaintenanceEntry,
     planned: Result<Outcome, Denial>,
     entries: &[MaintenanceEntry],
@@ -233,13 +246,11 @@ async fn describe_preview(
         Err(denial) => {
             let is_in_the_way = |entry: &&MaintenanceEntry| matches!(&denial, Denial::Duplicate { existing } if existing.uuid.to_string() == entry.uuid);
             match entries.iter().find(is_in_the_way) {
-                Some(existing) => match advice(client, request, existing).await? {
-                    Some(advice) => {
-                        (NodeOutcome::Refused, format!("{denial}{}. {advice}", reason_suffix(existing)))
-                    }
+                Some(existing) => match conflict(client, node, request, existing).await? {
+                    Some(short) => (NodeOutcome::Refused, short.in_one_line(&denial)),
                     None => (NodeOutcome::Unchanged, times),
                 },
-                None => (NodeOutcome::Refused, denial.to_string()),
+                None => (NodeOutcome::Refused, describe_denial(&denial, node)),
             }
         }
     })
@@ -257,14 +268,15 @@ async fn rivals(
     }
 }
 
-/// Says what to do about the entry that is in the way of `request`.
+/// Names the entry that is in the way of `request`, and says what to do.
 ///
 /// Returns `None` if the entry is the caller's own, and is just what the request asks for.
-async fn advice(
+async fn conflict(
     client: &Client,
+    node: &str,
     request: &NewMaintenanceEntry,
     existing: &MaintenanceEntry,
-) -> Result<Option<&'static str>, ClientError> {
+) -> Result<Option<ShortRefusal>, ClientError> {
     let is_own = match existing.own {
         None => client.account().await?.map(|account| existing.asserted_by == Some(account.user)),
         own => own,
@@ -272,27 +284,34 @@ async fn advice(
     let mut extra = request.extra.clone();
     extra.extend(request.until.clone().map(|until| ("until".to_owned(), Value::from(until))));
     let is_window = existing.entry_type == SCHEDULED_WINDOW;
+    let (quoted, uuid) = (shell_quote(node), &existing.uuid);
+    let state = if existing.is_planned() { "has a window planned" } else { "is held" };
+    let refusal =
+        |advice| ShortRefusal::new(format!("{node} {state} by {}; {advice}", entry_text::describe(existing)));
+    let needs_reference = |advice| refusal(advice).with_code(NEEDS_REFERENCE);
     Ok(Some(match is_own {
         Some(true) if is_window => {
-            "Your windows must not overlap: cancel one, move it with `apelora node maintenance move`, or give this one \
-             another --ref"
+            refusal("your windows must not overlap, so give this one another --ref, or move that one:")
+                .advising(format!("apelora node maintenance move {quoted} --window {uuid} --until TIME"))
         }
         Some(true) if existing.reason == request.reason && existing.extra == extra => return Ok(None),
-        Some(true) if existing.scope != Scope::System => "Release that hold of yours first",
+        Some(true) if existing.scope != Scope::System => refusal("release that hold of yours first:")
+            .advising(format!("apelora hold release {quoted} {uuid}")),
         Some(true) => {
-            "That hold of yours names no ticket or change, so it cannot be amended. Add this one with --ref, and release \
-             the other if this one replaces it"
+            needs_reference("a hold without a ticket cannot be amended, so add this one with --ref")
         }
         None => {
-            "A token does not tell this command whether the hold is yours. With --ref, you get a hold of your own"
+            needs_reference("a token does not tell whether that hold is yours, so add your own with --ref")
         }
         Some(false) if existing.scope != Scope::System => {
-            "It is somebody else's, and your project can have only one of this type: only operators can use --ref"
+            refusal("your project can have only one hold of this type, because only operators can use --ref")
         }
         Some(false) if entry_text::ticket(existing).is_some() => {
-            "It is somebody else's, and only its author can amend it. For a hold of your own, give another --ref"
+            needs_reference("only its author can amend that hold, so give another --ref")
         }
-        Some(false) => "It is somebody else's. For a hold of your own, give your ticket or change with --ref",
+        Some(false) => {
+            needs_reference("that hold is somebody else's, so give your ticket or change with --ref")
+        }
     }))
 }
 
@@ -307,31 +326,18 @@ fn other_windows(window: &MaintenanceEntry, entries: &[MaintenanceEntry]) -> Opt
     (!others.is_empty()).then(|| format!("also has a window {}", others.join(", and ")))
 }
 
-fn reason_suffix(entry: &MaintenanceEntry) -> String {
-    entry_text::reason(entry).map(|reason| format!(": {reason}")).unwrap_or_default()
-}
-
-fn node_result(node: &str, added: Added) -> NodeResult {
-    match added {
-        Added::Conflict(message) => NodeResult::new(node, NodeOutcome::Refused, message),
-        Added::Done(outcome, entry, others) => {
-            let details = match outcome {
-                NodeOutcome::Unchanged => {
-                    format!("asserted at {} by {}", entry.asserted_at, entry_text::author(&entry))
-                }
-                _ => entry_text::times(&entry).unwrap_or_default(),
-            };
-            let details = others.map_or_else(|| details.clone(), |others| format!("{details}; {others}"));
-            NodeResult { entries: vec![entry.uuid], ..NodeResult::new(node, outcome, details) }
+fn node_result(node: &str, Added { result, entry, others }: Added) -> NodeResult {
+    let details = match result {
+        NodeOutcome::Unchanged => {
+            format!("asserted at {} by {}", entry.asserted_at, entry_text::author(&entry))
         }
-    }
+        _ => entry_text::times(&entry).unwrap_or_default(),
+    };
+    let details = others.map_or_else(|| details.clone(), |others| format!("{details}; {others}"));
+    NodeResult { entries: vec![entry.uuid], ..NodeResult::new(node, result, details) }
 }
 
-fn print_added(format: Format, added: Added) -> Result<(), CommandError> {
-    let (result, entry, others) = match added {
-        Added::Done(result, entry, others) => (result, entry, others),
-        Added::Conflict(message) => return Err(CommandError::escaped(message)),
-    };
+fn print_added(format: Format, Added { result, entry, others }: Added) -> Result<(), CommandError> {
     print(format, &fields(&entry), &AddedEntry { entry: &entry, result })?;
     if let Some(others) = others.filter(|_| format == Format::Text) {
         print_message(&printable(&format!(

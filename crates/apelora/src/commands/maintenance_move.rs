@@ -75,9 +75,10 @@ impl Move {
                 .map(|reference| similar_references(client, reference))
                 .transpose()?;
             return Err(CommandError::escaped(format_args!(
-                "nothing was moved: there is no such window. `apelora node maintenance list --planned` lists them{}",
+                "nothing was moved: there is no such window{}; see the planned ones:",
                 hint.unwrap_or_default()
-            )));
+            ))
+            .advising("apelora node maintenance list --planned"));
         }
         Ok(rows.into_iter().map(|row| row.node.name.unwrap_or(row.node.uuid)).collect())
     }

@@ -2,13 +2,14 @@
 //!
 //! The preview does not know the server's policy.
 
-use apelora_client::api::{MaintenanceEntry, NewMaintenanceEntry};
+use apelora_client::api::{MaintenanceEntry, NewMaintenanceEntry, ShortRefusal};
 use apelora_client::{Account, Client, ClientError};
 use apelora_maintenance::entry_types::FAULT;
 use apelora_maintenance::{
     Authority, Denial, Entry, LockedNode, NewEntry, NodeFacts, Operation, Outcome, Scope, combined_reason,
     json, plan,
 };
+use apelora_status::foreign_text::shell_quote;
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
@@ -76,6 +77,11 @@ impl Preview {
         let plan = plan(operation, &self.locked, &self.actor, &mut |_| true, &system::stamp(""))?;
         Ok(plan.outcome().clone())
     }
+}
+
+/// Words a denial as the server would.
+pub(super) fn describe_denial(denial: &Denial, node: &str) -> String {
+    ShortRefusal::of_denial(denial, &shell_quote(node)).in_one_line(denial)
 }
 
 /// Returns the scope of `project` on the node. A project that sees a node of others must be an operator's.

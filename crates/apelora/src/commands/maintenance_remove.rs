@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use apelora_client::api::{EntryFilter, MaintenanceEntry, NodeEntry};
 use apelora_client::{Client, ClientError, ReleaseOptions};
 use apelora_maintenance::entry_types::OPERATOR_HOLD;
+use apelora_status::foreign_text::shell_quote;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -15,7 +16,7 @@ use super::maintenance::{
     entries_and_windows, if_readable, of_all_nodes, require_known_type, require_ticket, similar_references,
 };
 use super::maintenance_bulk::{self, NodeOutcome, NodeResult};
-use super::maintenance_preview::Preview;
+use super::maintenance_preview::{Preview, describe_denial};
 use crate::cli::{MaintenanceRemoveArgs, NodeArgs, NodeSelectionArgs};
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
@@ -152,7 +153,7 @@ fn release(
     })?;
     maintenance_bulk::exit(&results)?;
     if !dry_run && results.iter().all(|node| node.result == NodeOutcome::Unchanged) {
-        api_client::block_on(client.confirm_entries())?;
+        api_client::block_on(client.confirm_entries(nodes.first().map(String::as_str)))?;
     }
     if results.iter().any(|node| node.result != NodeOutcome::Unchanged) {
         return Ok(());
@@ -163,11 +164,10 @@ fn release(
         Wanted::Own(_) | Wanted::Matching(_) if results.iter().all(NodeResult::is_free) => return Ok(()),
         Wanted::Own(entry_type) => {
             return Err(CommandError::escaped(format_args!(
-                "nothing was released, because you have no {entry_type} there that you added without --ref. \
-                 A hold of another type needs --type. \
-                 `apelora hold show NODE` lists the holds, and `apelora hold release NODE UUID` ends one. If it is \
-                 someone else's, ask them first"
-            )));
+                "nothing was released, because you have no {entry_type} there that you added without --ref; give another \
+                 --type, or a hold's UUID (if it is someone else's, ask them first):"
+            ))
+            .advising(list_command(&nodes)));
         }
         Wanted::Matching(matching) => {
             for node in &nodes {
@@ -178,11 +178,19 @@ fn release(
             }
         }
     }
-    Err(CommandError::Failed(
-        "nothing matches, so nothing was released, and no earlier release is known. Compare with the holds above. A \
-         hold with a reference needs --ref"
-            .to_owned(),
-    ))
+    Err(CommandError::escaped(
+        "nothing was released: no hold matches, no earlier release is known, and a hold with a reference \
+         needs --ref; see the holds:",
+    )
+    .advising(list_command(&nodes)))
+}
+
+/// Returns the command that lists the holds of `nodes`.
+fn list_command(nodes: &[String]) -> String {
+    match nodes {
+        [node] => format!("apelora hold show {}", shell_quote(node)),
+        _ => "apelora hold list".to_owned(),
+    }
 }
 
 /// Fails unless each argument of `remove --all` is a node. Another word probably means a single entry, and
@@ -202,8 +210,8 @@ fn require_nodes(client: &Client, arguments: &[String]) -> Result<(), CommandErr
     })?;
     let Some(argument) = unknown else { return Ok(()) };
     Err(CommandError::usage(format_args!(
-        "nothing was released: {} is not a node, and --all takes only nodes. To release one entry, leave out --all",
-        printable(argument)
+        "nothing was released: {argument} is not a node, and --all takes only nodes; to release one \
+         entry, leave out --all"
     )))
 }
 
@@ -215,14 +223,15 @@ fn release_again(
     reference: &str,
 ) -> Result<(), CommandError> {
     if api_client::block_on(matching.has_ended(client, None))? {
-        api_client::block_on(client.confirm_entries())?;
+        api_client::block_on(client.confirm_entries(None))?;
         return print(format, ALREADY_RELEASED, &json!([]));
     }
     let hint = similar_references(client, reference)?;
     Err(CommandError::escaped(format_args!(
-        "nothing was released: no hold and no planned window has the reference {reference}, and no earlier release is \
-         known{hint}"
-    )))
+        "nothing was released: no hold and no planned window has the reference {reference}{hint}, and no \
+         earlier release is known; see the holds:"
+    ))
+    .advising("apelora hold list"))
 }
 
 /// Reads the planned windows and active entries that have `reference`.
@@ -253,7 +262,7 @@ fn confirm_if_shared(client: &Client, wanted: &Wanted, nodes: &[String]) -> Resu
     match prompt::ask("These holds belong to several people. End them all? [y/N]")?.trim() {
         "y" | "Y" | "yes" => Ok(()),
         _ => Err(CommandError::Failed(
-            "nothing was released. Name nodes, --type or --reason to release fewer".to_owned(),
+            "nothing was released; name nodes, --type or --reason to release fewer".to_owned(),
         )),
     }
 }
@@ -277,7 +286,7 @@ impl Release {
                 None => client.clear_maintenance(node).await.map(|()| None)?,
             };
             if let Some(denial) = denial {
-                return Ok(NodeResult::new(node, NodeOutcome::Refused, denial.to_string()));
+                return Ok(NodeResult::new(node, NodeOutcome::Refused, describe_denial(&denial, node)));
             }
             released = wanted;
         } else {
@@ -340,7 +349,7 @@ impl Release {
         let note = self.note.as_deref();
         if let Some(preview) = preview {
             let uuid = Uuid::parse_str(&entry.uuid).unwrap_or_default();
-            return Ok(preview.release(uuid, note).err().map(|denial| denial.to_string()));
+            return Ok(preview.release(uuid, note).err().map(|denial| describe_denial(&denial, node)));
         }
         match client
             .remove_entry(node, &entry.uuid, ReleaseOptions { note, switch_off: self.switch_off })
@@ -349,7 +358,7 @@ impl Release {
             Ok(()) => Ok(None),
             // It has just ended in another way, for example as a window.
             Err(ClientError::Refused(refusal))
-                if refusal.status == 404 && refusal.message.contains(&entry.uuid) =>
+                if refusal.status == 404 && refusal.short.entry.as_ref() == Some(&entry.uuid) =>
             {
                 Ok(None)
             }
@@ -364,16 +373,7 @@ impl Release {
 fn release_all(client: &Client, format: Format, node: &str, json: Value) -> Result<(), CommandError> {
     let before = api_client::block_on(async {
         let before = if_readable(entries_and_windows(client, node).await)?;
-        match client.clear_maintenance(node).await {
-            Err(ClientError::Refused(mut refusal)) if refusal.status == 403 => {
-                if let Some(holds) = describe_all(before.iter().flatten().filter(|entry| !entry.is_planned()))
-                {
-                    refusal.message.push_str(&format!(". The node is still held by {holds}"));
-                }
-                Err(ClientError::Refused(refusal))
-            }
-            cleared => cleared.map(|()| before),
-        }
+        client.clear_maintenance(node).await.map(|()| before)
     })?;
     let parts = before.map(|before| before.into_iter().partition::<Vec<_>, _>(|entry| !entry.is_planned()));
     let lines = match &parts {

@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal as _};
 use apelora_client::api::{FenceRecord, Member, MemberDetail, ReportedPower};
 use apelora_fencing::Way;
 use apelora_fencing::stored_rows::EvidenceTopic;
+use apelora_status::foreign_text::shell_quote;
 
 use super::api_client;
 use super::member::{ago, check_summary, status_text};
@@ -13,8 +14,8 @@ use crate::command_error::CommandError;
 use crate::config::EnvVars;
 use crate::output::{print_message, terminal_width};
 use crate::printable::{printable, whole_seconds};
-use crate::prompt;
 use crate::table::render_fields;
+use crate::{advice, prompt};
 
 /// What it means if a server that counts as off still acts.
 pub(super) const DOUBLE_RUN_WARNING: &str = "instances run twice, and their data can be destroyed";
@@ -23,8 +24,9 @@ pub(super) fn run(args: ConfirmOffArgs, environment: EnvVars) -> Result<(), Comm
     let ConfirmOffArgs { member, reason: reason_arg, yes, incarnation, although_it_reads_on, common } = args;
     if yes.is_none() && !io::stdin().is_terminal() {
         return Err(CommandError::usage(format_args!(
-            "standard input is not a terminal; repeat the member's name as --yes {member}"
-        )));
+            "standard input is not a terminal; repeat the member's name as --yes {member}:"
+        ))
+        .advising(advice::repeated_with(&format!("--yes {}", shell_quote(&member)))));
     }
     if let Some(repeated) = yes.as_deref().filter(|repeated| *repeated != member) {
         return Err(CommandError::usage(format_args!(
@@ -41,10 +43,11 @@ pub(super) fn run(args: ConfirmOffArgs, environment: EnvVars) -> Result<(), Comm
     prompt::explain(&summary(&detail));
     // Skip this check for an Online member: the API refuses that confirmation with its own explanation.
     if running_power(&detail.member).is_some() && !although_it_reads_on && !detail.member.online {
-        return Err(CommandError::Failed(format!(
-            "not confirmed: the BMC of {member} reports that the server runs. Check the server. Only if you see that \
-             it is off, repeat this with --although-it-reads-on"
-        )));
+        return Err(CommandError::escaped(format_args!(
+            "not confirmed: the BMC of {member} reports that the server runs; only if you see that it is \
+             off, run:"
+        ))
+        .advising(advice::repeated_with("--although-it-reads-on")));
     }
     let reason = prompt::reason(reason_arg, "How do you know that it is off?")?;
     if yes.is_none() && prompt::ask("Type the member's name to confirm:")? != member {

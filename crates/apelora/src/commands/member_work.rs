@@ -103,8 +103,8 @@ impl Approval {
         let names = endangered.join(", ");
         match self {
             Self::Script if !endangered.is_empty() => Err(CommandError::escaped(format_args!(
-                "this may delete {names}. To keep an ephemeral instance, set `ephemeral: false` in its configuration. To \
-                 accept the loss, add --yes"
+                "this may delete {names}; set `ephemeral: false` on an instance to keep it, or add --yes to \
+                 accept the loss"
             ))),
             Self::Given | Self::Script => Ok(()),
             Self::Terminal => {

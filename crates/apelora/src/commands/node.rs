@@ -192,9 +192,8 @@ async fn create_then_set_owner(
     let node = client.create_node(&fields).await?;
     let uuid = node.text("uuid").unwrap_or_default();
     client.update_node(uuid, &[PatchOp::Add { path: "/owner".to_owned(), value }]).await.map_err(|error| {
-        CommandError::escaped(format_args!(
-            "the node was created without its owner: {error}. Run `apelora node set {uuid} --owner PROJECT`"
-        ))
+        CommandError::escaped(format_args!("the node was created without its owner: {error}; run:"))
+            .advising(format_args!("apelora node set {uuid} --owner PROJECT"))
     })
 }
 

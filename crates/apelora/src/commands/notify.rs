@@ -120,7 +120,8 @@ fn test(name: Option<&str>, client: ClientArgs, environment: EnvVars) -> Result<
         Ok((targets, results))
     })?;
     if results.is_empty() {
-        return Err(CommandError::Failed(NO_TARGET.to_owned()));
+        return Err(CommandError::escaped("No notification target is configured; see how to add one:")
+            .advising("apelora notify add --help"));
     }
     let line = |TestedTarget { name, delivered, answer }: &TestedTarget| {
         let kind =

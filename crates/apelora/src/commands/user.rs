@@ -70,9 +70,12 @@ impl UserFile {
         user_file::check_new_name(name).map_err(CommandError::usage)?;
         let check_free = |accounts: &Accounts| {
             if accounts.contains_key(name) {
-                return Err(self.error(format_args!(
-                    "{name} exists already; `apelora user passwd` and `apelora user role` change an account"
-                )));
+                return Err(self
+                    .error(format_args!("{name} exists already; to change its password, run:"))
+                    .advising(format_args!(
+                        "apelora user passwd {}",
+                        apelora_status::foreign_text::shell_quote(name)
+                    )));
             }
             Ok(())
         };
@@ -183,7 +186,10 @@ impl UserFile {
     }
 
     fn find(&self, accounts: &Accounts, name: &str) -> Result<Account, CommandError> {
-        let missing = || self.error(format_args!("there is no account {name}; see `apelora user list`"));
+        let missing = || {
+            self.error(format_args!("there is no account {name}; see the accounts:"))
+                .advising("apelora user list")
+        };
         accounts.get(name).cloned().ok_or_else(missing)
     }
 

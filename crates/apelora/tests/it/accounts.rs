@@ -117,7 +117,11 @@ fn a_login_is_private_and_serves_the_commands_of_its_server_alone() {
     let [url, other] = servers.each_ref().map(|server| format!("http://{}", address(&server.err("http://"))));
     let file = ".config/apelora/login.json";
 
-    expect(&host.run(&format!("node list --endpoint {url}")), 1, "run `apelora login`");
+    expect(
+        &host.run(&format!("node list --endpoint {url}")),
+        1,
+        &format!("\n  apelora login --endpoint {url}\n"),
+    );
     expect(&host.with_password(&format!("login {url} --user bob"), "wrong"), 1, "nothing was stored");
     assert!(!host.path().join(file).exists());
     expect(&host.with_password(&format!("login {url} --user bob"), PASSWORD), 0, "as bob");
@@ -128,11 +132,11 @@ fn a_login_is_private_and_serves_the_commands_of_its_server_alone() {
     expect(&host.run(&format!("node list --endpoint {url}/v1/")), 0, "");
     expect(&host.run(create), 1, "has the role reader");
     let refused = host.run("member confirm-off s1 --reason unplugged --yes s1");
-    expect(&refused, 1, "apelora:member:confirm_off. The account bob has the role reader");
+    expect(&refused, 1, "bob has the role reader; ask an administrator (apelora:member:confirm_off)");
     assert!(!refused.err.contains("You are about to confirm"), "{refused:?}");
-    expect(&host.run(&format!("node list --endpoint {other}")), 1, "Authorization required");
+    expect(&host.run(&format!("node list --endpoint {other}")), 1, "the server needs a login");
     let without = [("OS_AUTH_TYPE", "none"), ("OS_ENDPOINT", url.as_str())];
-    expect(&host.run_with(&without, "node list"), 1, "Authorization required");
+    expect(&host.run_with(&without, "node list"), 1, "the server needs a login");
 
     expect(&host.run("user role bob administrator"), 0, "");
     until(|| host.run(create).code == 0);
@@ -143,7 +147,7 @@ fn a_login_is_private_and_serves_the_commands_of_its_server_alone() {
     expect(&host.with_password("login --user bob", PASSWORD), 0, &url);
     expect(&host.run("logout"), 0, "Logged out");
     expect(&host.run("logout"), 0, "not logged in");
-    expect(&host.run(&format!("node list --endpoint {url}")), 1, "Authorization required");
+    expect(&host.run(&format!("node list --endpoint {url}")), 1, "the server needs a login");
 }
 
 #[test]

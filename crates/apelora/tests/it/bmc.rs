@@ -250,7 +250,7 @@ fn a_name_that_is_no_member_fails_and_missing_members_are_listed() {
     bmcs.edit(|members| *members = serde_json::json!({}));
     let empty = bmcs.check(&[]);
     assert_eq!((empty.code, empty.out.as_str()), (1, ""), "{empty:?}");
-    assert!(empty.err.contains("there is no BMC to power off s1, s2, s3, s4."), "{empty:?}");
+    assert!(empty.err.contains("there is no BMC to power off s1, s2, s3, s4;"), "{empty:?}");
     assert_eq!(bmcs.check_with("https://127.0.0.1:1", &[]).code, 1);
 }
 

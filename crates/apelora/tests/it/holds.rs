@@ -302,7 +302,7 @@ fn a_release_says_what_still_holds_and_fails_if_it_matches_nothing() {
     assert_says(&typo.err, &["nothing was released"]);
     assert_says(
         &site.run("ben", "remove --ref rma-77", 1).err,
-        &["nothing was released", "Similar references: RMA-77"],
+        &["nothing was released", "similar references: RMA-77"],
     );
     // An empty list of nodes is not the whole fleet.
     site.run("ben", "remove --ref RMA-77 --nodes-from /dev/null", 2);
@@ -561,18 +561,18 @@ fn hold_commands_release_only_what_is_selected() {
 }
 
 #[test]
-fn refused_unset_names_what_it_leaves() {
+fn refused_unset_advises_to_release_only_the_legacy_entry() {
     let site = Site::start();
     site.run("robot", "set n1 --reason job", 0);
     site.run("anna", "add n1 --type hardware_failure --reason memory", 0);
     let machine = site.run("robot", "unset n1", 1).err;
     site.run("anna", "add n1 --type operator_hold --ref CHG-1", 0);
-    for refusal in [machine, site.run("ben", "unset n1", 1).err] {
-        for part in [
-            "also keeps the legacy entry",
-            "still held by robot (legacy: job), anna (hardware_failure: memory)",
-        ] {
-            assert!(refusal.contains(part), "{part} in {refusal}");
-        }
+    let legacy = text(&site.run("anna", "list n1 --type legacy -f json", 0).json()[0]["uuid"]).to_owned();
+    for (refusal, cause) in [
+        (machine, "only a person may release the hardware_failure entry of n1;"),
+        (site.run("ben", "unset n1", 1).err, "anna holds n1 for CHG-1;"),
+    ] {
+        assert_says(&refusal, &["nothing was released", cause]);
+        assert_eq!(crate::refusals::advised(&refusal), ["node", "maintenance", "remove", "n1", &legacy]);
     }
 }

@@ -41,6 +41,7 @@ mod nights;
 mod nodes;
 mod outage_notifications;
 mod policy;
+mod refusals;
 mod report;
 mod running;
 mod safety_core;

@@ -63,7 +63,10 @@ fn holds_are_released_one_at_a_time_or_all_at_once() {
     let again = server.run(&["node", "maintenance", "add", "n1", "--type", "operator_hold"]);
     assert!(again.code == 0 && again.out == text && again.err.contains("Nothing was changed"), "{again:?}");
     let other = server.refused(&["node", "maintenance", "add", "n1", "--type", "hardware_failure"]);
-    assert!(other.contains(disk_uuid) && other.contains(": Disk 3 (HTTP 409)"), "{other}");
+    assert!(
+        other.contains(disk_uuid) && other.contains(": Disk 3);") && other.contains("(HTTP 409)"),
+        "{other}"
+    );
 
     let output = server.ok(&["node", "maintenance", "remove", "n1", hold]).out;
     let still = "The node is still held by noauth (hardware_failure: Disk 3).";

@@ -43,8 +43,9 @@ fn a_hold_survives_unset_and_the_advised_command_releases_only_the_flag() {
         site.run(job, "node maintenance set n1 --reason firmware", 0);
         let refusal = site.run(job, "node maintenance unset n1", 1).err;
         assert!(!refusal.contains("manual"), "{refusal}");
-        let advised = refusal.split('`').find(|part| part.starts_with("apelora node maintenance remove n1 "));
-        site.run(job, advised.expect(&refusal).trim_start_matches("apelora "), 0);
+        let advised = crate::refusals::advised(&refusal).join(" ");
+        assert!(advised.starts_with("node maintenance remove n1 "), "{refusal}");
+        site.run(job, &advised, 0);
         assert_eq!(site.column("anna", "hold show n1", 0, "reference"), ["manual"]);
     }
     site.run("ben", "node delete n1 --yes", 1);

@@ -265,7 +265,11 @@ fn members_are_listed_shown_and_explained() {
     assert_eq!((again.code, again.err.as_str()), (0, ""), "{again:?}");
     assert!(again.out.contains("not_mapped"), "{again:?}");
 
-    assert!(server.refused(&["member", "show", "s9"]).contains("Member s9 could not be found. (HTTP 404)"));
+    assert!(
+        server
+            .refused(&["member", "show", "s9"])
+            .contains("Member s9 could not be found.\n  apelora member list\n(HTTP 404)")
+    );
     for name in ["S1", "s1.example.org"] {
         assert!(server.refused(&["member", "show", name]).contains("found. Did you mean s1?"), "{name}");
     }
@@ -505,9 +509,9 @@ fn names_of_every_kind_are_asked_for_as_they_are() {
     for name in ["a/b", "s 1", "é", "%2F", "\u{1b}[2J", "-s1"] {
         let refused = fixture.server.run(&["member", "show", "--", name]);
         assert_eq!(refused.code, 1, "{refused:?}");
-        assert!(!refused.err.trim_end().chars().any(char::is_control), "{refused:?}");
-    }
-    for name in ["", ".", ".."] {
+        // The name adds neither a line nor a control character to the sentence.
+        let (cause, _) = refused.err.trim_end().split_once("\n  apelora member list\n").unwrap_or((refused.err.trim_end(), ""));
+        assert!(!cause.chars().any(char::is_control) && refused.err.lines().count() <= 3, "{refused:?}"); } for name in ["", ".", ".."] {
         assert_eq!(fixture.server.run(&["member", "show", name]).code, 2, "{name:?}");
     }
 }

@@ -111,7 +111,9 @@ fn a_node_from_its_making_to_its_end() {
     assert_eq!(server.ok(&["node", "delete", "rack1-n1"]).out, "Deleted node rack1-n1.\n");
     let gone = server.refused(&["node", "show", "rack1-n1"]);
     assert!(
-        gone.starts_with("apelora: Node rack1-n1 could not be found. (HTTP 404) (request req-"),
+        gone.starts_with(
+            "apelora: Node rack1-n1 could not be found.\n  apelora node list\n(HTTP 404) (request req-"
+        ),
         "{gone}"
     );
 }

@@ -10,6 +10,7 @@ use serde_json::json;
 use crate::cluster::Cluster;
 use crate::command::{CommandOutput, run};
 use crate::nodes::{TestServer, sql};
+use crate::refusals::advised;
 use crate::running::{request, until};
 
 /// Most of these tests run no worker, so the safety check would object.
@@ -91,10 +92,9 @@ fn a_lock_on_a_node_that_only_has_the_name_is_refused_and_the_remedy_works() {
     let lock = ["node", "maintenance", "add", "s2", "--type", "power_lock", "--reason", "BIOS"];
     let refused = site.refused("anna", &lock);
     assert!(refused.contains("the cluster member s2, but is not bound to it"), "{refused}");
-    assert_eq!(suggested(&site.refused("anna", &START), "node create"), suggested(&refused, "node create"));
-    site.ok("anna", &suggested(&refused, "node create"));
-    let refused = site.refused("anna", &lock);
-    let start = [&suggested(&refused, "member work start")[..], &["--force"]].concat();
+    let start = [&advised(&refused)[..], &["--force"]].concat();
+    site.ok("anna", &suggested(&site.refused("anna", &start), "node create"));
+    assert_eq!(advised(&site.refused("anna", &lock)), advised(&refused));
     assert!(site.ok("anna", &start).out.starts_with("s2 is locked"));
 }
 
@@ -163,11 +163,11 @@ fn a_lock_is_ended_by_whoever_began_it_or_with_a_note() {
     assert!(late.contains("OVERDUE since 2020-01-01T00:00:00+00:00"), "{late}");
 
     let refused = site.refused("ben", &["member", "work", "stop", "s2"]);
-    assert!(refused.contains("anna keeps the server on") && refused.contains("--note TEXT"), "{refused}");
-    assert!(refused.contains("`apelora member work stop s2 --note TEXT`"), "{refused}");
+    assert!(refused.contains("s2 is locked by anna; ask them"), "{refused}");
+    assert_eq!(advised(&refused), ["member", "work", "stop", "s2", "--note", "TEXT"]);
     let entry = again["entry"].as_str().unwrap();
     let refused = site.refused("ben", &["node", "maintenance", "remove", "s2", entry]);
-    assert!(refused.contains("anna keeps the server on"), "{refused}");
+    assert!(refused.contains("s2 is locked by anna;"), "{refused}");
 
     let ended = site.ok("ben", &["member", "work", "stop", "s2", "--note", "Anna has gone home"]).out;
     assert_eq!(
@@ -216,10 +216,7 @@ fn two_people_work_on_one_server_and_each_ends_only_their_own_lock() {
     );
     // One note does not speak for two people.
     let refused = site.refused("robot", &with_note);
-    assert!(
-        refused.contains("anna keeps the server on") && refused.contains("ben keeps the server on"),
-        "{refused}"
-    );
+    assert!(refused.contains("s2 is locked by anna and ben;"), "{refused}");
 
     // Ben's lock keeps the silent server on, so Anna may leave. Neither her note nor her evacuation touches his work.
     sql(&site.0, "UPDATE apelora_member SET online = 0");
@@ -232,7 +229,7 @@ fn two_people_work_on_one_server_and_each_ends_only_their_own_lock() {
     assert!(first.out.contains("Whoever finishes last") && first.err.is_empty(), "{first:?}");
     assert!(site.refused("ben", &stop).contains("s2 is not Online"));
     sql(&site.0, "UPDATE apelora_member SET online = 1");
-    assert!(site.refused("anna", &stop).contains("ben keeps the server on"));
+    assert!(site.refused("anna", &stop).contains("s2 is locked by ben;"));
     let last = site.ok("ben", &[&stop[..], &["--format", "json"]].concat()).json();
     assert_eq!((&last["locked"], &last["other_locks"]), (&json!(false), &json!([])));
 }
@@ -243,7 +240,7 @@ fn root_is_one_user_on_all_hosts() {
     let entry = |user| site.ok(user, &[&START[..], &["-f", "json"]].concat()).json()["entry"].clone();
     assert_eq!(entry("root@s1"), entry("root@s4"));
     let stop = ["member", "work", "stop", "s2"];
-    assert!(site.refused("anna", &stop).contains("root@s1 keeps the server on"));
+    assert!(site.refused("anna", &stop).contains("s2 is locked by root@s1;"));
     assert!(site.ok("root@s4", &stop).out.starts_with("Released"));
 }
 

@@ -10,7 +10,7 @@ fn load_worker(
 ) -> Result<(WorkerOptions, Provenance), String> {
     let flags = flags.iter().map(|(k, v)| (find(k).unwrap(), (*v).to_owned())).collect();
     let environment = environment.iter().map(|(k, v)| (k.into(), v.into())).collect();
-    load(&Sources { file: None, environment, flags }).map_err(|line| line.to_string())
+    load(&Sources { environment, flags, ..Sources::default() }).map_err(|line| line.to_string())
 }
 
 fn load_error(flags: &[(&str, &str)]) -> String {
@@ -144,14 +144,14 @@ fn the_figures_keep_their_relations() {
 #[test]
 fn checks_need_their_file() {
     let none = || Vec::new();
-    let sources = Sources { file: None, environment: none(), flags: Vec::new() };
+    let sources = Sources { environment: none(), ..Sources::default() };
     let line = load::<BmcCheckOptions>(&sources).map(|_| ()).unwrap_err().to_string();
     assert_eq!(
         line,
         "bmc_map: not set; set APELORA_BMC_MAP or --bmc-map, or run `apelora setup` as root. \
          `apelora bmc check --address ADDRESS --user NAME` needs no BMC map"
     );
-    let sources = Sources { file: None, environment: none(), flags: Vec::new() };
+    let sources = Sources { environment: none(), ..Sources::default() };
     let line = load::<StorageLeaseCheckOptions>(&sources).map(|_| ()).unwrap_err().to_string();
     assert_eq!(line, "sanlock_hosts: not set; set APELORA_SANLOCK_HOSTS or --sanlock-hosts");
 }

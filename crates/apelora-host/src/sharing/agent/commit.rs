@@ -8,7 +8,6 @@ use apelora_sharing::{Head, HostReport, Items, Role, Version, edits_between, kee
 use tokio::task::block_in_place;
 
 use super::Agent;
-use crate::command_error::CommandError;
 use crate::sharing::check::check;
 use crate::sharing::protocol::{Changed, Proposal, Refusal, Request};
 use crate::sharing::{differences, root_login};
@@ -50,7 +49,7 @@ impl Agent {
         let next = next.map_err(|conflict| Refusal::Final(conflict.to_string()))?;
         block_in_place(|| check(&self.files, current.items(), &wanted)).map_err(|error| match error {
             // Another host may have room on its disk.
-            CommandError::Failed(cause) => Refusal::NotHere(cause),
+            failed if failed.exit_code() == 1 => Refusal::NotHere(failed.to_string()),
             invalid => Refusal::Final(format!("nothing was changed: {invalid}")),
         })?;
         Ok(next)

@@ -397,5 +397,7 @@ fn missing(usage: &str) -> Stop {
 
 fn ended() -> Stop {
     print_message("");
-    CommandError::escaped("stopped; what was stored is kept, and `apelora bmc add` asks for the rest").into()
+    CommandError::escaped("stopped; what was stored is kept, and this asks for the rest:")
+        .advising("apelora bmc add")
+        .into()
 }

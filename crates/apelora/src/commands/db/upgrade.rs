@@ -73,11 +73,12 @@ async fn refuse_older_worker(config: &StoreConfig, status: &SchemaStatus) -> Res
     close_store(&store).await;
     if activity?.has_worker {
         return Err(CommandError::escaped(format_args!(
-            "a worker of the previous version runs, or has run within the last {} s. Install this version on every \
-             host; the replicated database of `apelora setup` then upgrades itself. With another database, run \
-             `systemctl stop apelora-worker` on every host, and repeat the command",
+            "a worker of the previous version runs, or has run within the last {} s; install this version on \
+             every host, which upgrades a replicated database, or with another database first run on every \
+             host:",
             REPORT_LIFETIME.as_secs()
-        )));
+        ))
+        .advising("systemctl stop apelora-worker"));
     }
     Ok(())
 }

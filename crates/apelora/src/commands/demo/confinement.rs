@@ -27,10 +27,11 @@ pub(in crate::commands) fn confine(command: &Command, environment: EnvVars) -> R
         None => Ok(environment),
         Some(demo) if is_simulated => Ok(demo.environment(environment)),
         Some(demo) => Err(CommandError::escaped(format_args!(
-            "this command works on a real host, but this terminal talks to the demo at {}. `apelora member list` shows the \
-             demo's servers and their valves. For a real cluster, end the demo first",
+            "this command works on a real host, but this terminal talks to the demo at {}; end the demo \
+             first, or see its servers and their valves:",
             demo.url()
-        ))),
+        ))
+        .advising("apelora member list")),
     }
 }
 

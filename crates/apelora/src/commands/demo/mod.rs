@@ -137,7 +137,7 @@ fn load_settings<C: Configuration>(
     mut environment: EnvVars,
 ) -> Result<(C, Provenance), CommandError> {
     environment.extend([("APELORA_DATABASE_URL".into(), url.into()), ("APELORA_HOST".into(), HOST.into())]);
-    Ok(load(&Sources { file: None, environment, flags: Vec::new() })?)
+    Ok(load(&Sources { environment, ..Sources::default() })?)
 }
 
 /// Creates the ids and the timestamp for a change made `hours` hours ago.

@@ -57,9 +57,16 @@ impl<'a> EvacuationPlan<'a> {
             on_objection.decide(&plan.lack_of_room())?;
             let endangered =
                 plan.predictions.iter().filter(|(_, it)| it.fate.may_delete()).map(|(id, _)| label(id));
-            approval
-                .require(&format!("Evacuate {}", member.name), &Vec::from_iter(endangered))
-                .map_err(|error| CommandError::Failed(format!("nothing was changed: {error}")))?;
+            approval.require(&format!("Evacuate {}", member.name), &Vec::from_iter(endangered)).map_err(
+                |error| {
+                    let error = CommandError::Failed(format!("nothing was changed: {error}"));
+                    if approval == Approval::Script {
+                        error.advising(crate::advice::repeated_with("--yes"))
+                    } else {
+                        error
+                    }
+                },
+            )?;
             if approval != Approval::Terminal {
                 break;
             }

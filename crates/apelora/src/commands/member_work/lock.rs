@@ -49,12 +49,11 @@ impl LockRequest<'_> {
             LockIfSafe { reason: self.reason.clone(), until: self.until.clone(), evacuated: self.evacuated };
         api_client::block_on(async {
             match client.lock_if_safe(self.member, &request).await {
+                Err(ClientError::Refused(refusal)) if refusal.has_code(LockIfSafe::NOT_CHECKED) => {
+                    Ok(Check::Undecided(refusal.cause().to_owned()))
+                }
                 Err(ClientError::Refused(refusal)) if refusal.status == 409 => {
-                    Ok(match refusal.message.split_once(": ") {
-                        Some((LockIfSafe::NOT_CHECKED, text)) => Check::Undecided(text.to_owned()),
-                        Some(("not_safe", text)) => Check::Objections(text.to_owned()),
-                        _ => Check::Objections(refusal.message),
-                    })
+                    Ok(Check::Objections(refusal.cause().to_owned()))
                 }
                 answer => answer.map(|lock| Check::Passed(lock.entry_uuid)),
             }

@@ -4,7 +4,7 @@ use apelora_client::api::{Member, MemberDetail, NetworkLease, WorkSafety};
 
 use super::paragraph;
 use crate::command_error::CommandError;
-use crate::prompt;
+use crate::{advice, prompt};
 
 /// What an objection to the work leads to.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,8 +28,9 @@ impl OnObjection {
                 Err(CommandError::Failed(format!("nothing was changed, because of --if-safe:\n{text}")))
             }
             Self::Ask if !prompt::is_attended() => Err(CommandError::Failed(format!(
-                "nothing was changed:\n{text}\nTo begin all the same, add --force"
-            ))),
+                "nothing was changed:\n{text}\nTo begin all the same, add --force:"
+            ))
+            .advising(advice::repeated_with("--force"))),
             Self::Ask => {
                 prompt::explain(&text);
                 let is_yes = prompt::is_yes("Begin all the same? [y/N]")?;

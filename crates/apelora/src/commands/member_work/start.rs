@@ -71,7 +71,7 @@ pub(super) fn run(args: WorkStartArgs, environment: EnvVars) -> Result<(), Comma
     let locked = api_client::block_on(client.member(&member))?.member;
     if find_lock(&locked, &entry).is_none() {
         return Err(CommandError::escaped(format_args!(
-            "{member} is NOT locked: its node changed at the same moment. Repeat this command"
+            "{member} is NOT locked: its node changed at the same moment, so repeat this command"
         )));
     }
     let prepared = plan
@@ -166,10 +166,10 @@ pub(super) fn run(args: WorkStartArgs, environment: EnvVars) -> Result<(), Comma
     lines.extend(safety::released_leases(now, &all).filter(|_| unconfirmed.is_none()));
     print(format, &paragraph(&lines), &json)?;
     if !is_safe && !is_overruled {
-        return Err(CommandError::escaped(format_args!(
-            "the work is not known to be safe, so do not begin. The lock stays until `apelora member work stop {}`",
-            shell_quote(&member)
-        )));
+        return Err(CommandError::escaped(
+            "the work is not known to be safe, so do not begin; the lock stays until you run:",
+        )
+        .advising(format_args!("apelora member work stop {}", shell_quote(&member))));
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! `apelora member work stop`: releases a power lock, and brings evacuated instances back.
 
-use apelora_client::api::{MemberDetail, NetworkLease, PowerLock};
+use apelora_client::api::{MemberDetail, NetworkLease, PowerLock, ShortRefusal};
 use apelora_client::{Client, ClientError, ReleaseOptions};
 use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::ListedStatus;
@@ -13,6 +13,7 @@ use serde_json::json;
 use super::instance_text::{InstanceReport, label};
 use super::restore::{RestoreError, lack_of_room, restore};
 use super::{Approval, ask_cluster, describe_locks, holds, paragraph, reopen_targets, warn};
+use crate::advice;
 use crate::cli::WorkStopArgs;
 use crate::command_error::CommandError;
 use crate::commands::{api_client, cluster_settings};
@@ -43,15 +44,15 @@ pub(super) fn run(args: WorkStopArgs, environment: EnvVars) -> Result<(), Comman
     let released = api_client::block_on(async {
         let options = ReleaseOptions { note: note.as_deref().filter(|_| is_last_holder), switch_off };
         let mut result = release_locks(&client, &locks, options).await;
-        // The server's advice releases the lock, but leaves the member evacuated.
         if let Err(ClientError::Refused(refusal)) = &mut result
-            && refusal.status == 403
-            && is_last_holder
-            && note.is_none()
+            && refusal.has_code(ShortRefusal::LOCKED_BY_OTHER)
         {
-            refusal.message.push_str(&format!(
-                ". `apelora member work stop {quoted} --note TEXT` also brings evacuated instances back"
-            ));
+            let holders = Vec::from_iter(locks.iter().map(PowerLock::author)).join(" and ");
+            refusal.short.cause = ShortRefusal::locked(&format!("{member} is locked by {holders}")).cause;
+            // The server's advice releases one lock, but leaves the member evacuated.
+            if is_last_holder {
+                refusal.short.command = Some(advice::repeated_with("--note TEXT"));
+            }
         }
         result
     })?;
@@ -106,10 +107,10 @@ pub(super) fn run(args: WorkStopArgs, environment: EnvVars) -> Result<(), Comman
             });
             result = Some(restored.map_err(|error| {
                 CommandError::Failed(format!(
-                    "{}\n{error}\nRepeat it with `apelora member work stop {quoted} \
-                     --evacuate`, or on a member of the cluster with `incus cluster restore {quoted}` (LXD: `lxc`)",
+                    "{}\n{error}\nRun `incus cluster restore {quoted}` (LXD: `lxc`) on a member of the cluster, or \
+                     repeat it:",
                     printable(&text)
-                ))
+                )).advising(format_args!("apelora member work stop {quoted} --evacuate"))
             })?);
         } else if after.member.is_evacuated() {
             text.push_str(" It is still evacuated. Unless it restores itself after a reboot, repeat this to restore it.");
@@ -198,22 +199,20 @@ async fn release_locks<'l>(
     locks: &'l [PowerLock],
     options: ReleaseOptions<'_>,
 ) -> Result<Vec<&'l PowerLock>, ClientError> {
-    let (mut released, mut refusals) = (Vec::new(), Vec::new());
+    let (mut released, mut first_refusal) = (Vec::new(), None);
     for lock in locks {
         match client
             .remove_entry(&lock.node_uuid, &lock.entry_uuid, ReleaseOptions { note: None, ..options })
             .await
         {
             Ok(()) => released.push(lock),
-            Err(ClientError::Refused(refusal)) if refusal.status == 403 => refusals.push(refusal),
+            Err(ClientError::Refused(refusal)) if refusal.status == 403 => {
+                first_refusal = first_refusal.or(Some(refusal))
+            }
             Err(other) => return Err(other),
         }
     }
-    let refusal = refusals.into_iter().reduce(|mut all, next| {
-        all.message = format!("{}; {}", all.message, next.message);
-        all
-    });
-    let Some(refusal) = refusal.filter(|_| released.is_empty()) else { return Ok(released) };
+    let Some(refusal) = first_refusal.filter(|_| released.is_empty()) else { return Ok(released) };
     if options.note.is_none() {
         return Err(ClientError::Refused(refusal));
     }

@@ -54,9 +54,10 @@ pub(super) fn enable(args: &NetworkLeaseArgs, environment: &EnvVars) -> Result<(
     let mut run = Run::begin(environment)?;
     if !run.product.is_incus() {
         return Err(CommandError::escaped(
-            "the network lease needs Incus, because nothing would keep LXD from starting instances after a boot. Protect \
-             the servers by their BMCs with `apelora bmc add`",
-        ));
+            "the network lease needs Incus, because nothing would keep LXD from starting instances after a \
+             boot; protect the servers by their BMCs:",
+        )
+        .advising("apelora bmc add"));
     }
     let cluster = run.cluster.as_ref().ok_or_else(|| {
         CommandError::escaped(
@@ -309,9 +310,10 @@ impl<'a> Run<'a> {
         }
         if State(&self.files).required()?.version.changed_in(&Key::NetworkLease) > self.made_in {
             return Err(CommandError::escaped(
-                "another command changes the network lease at the same time, so this one stops. See `apelora \
-                 network-lease show`, and repeat it if needed",
-            ));
+                "another command changes the network lease at the same time, so this one stops; see whether to \
+                 repeat it:",
+            )
+            .advising("apelora network-lease show"));
         }
         Ok(facts)
     }

@@ -68,8 +68,9 @@ pub(in crate::commands) fn release(roster: &Roster) -> Result<(), CommandError> 
             }
             Some((name, _)) if start.elapsed() > LEASE + LEASE / 4 => {
                 return Err(CommandError::escaped(format_args!(
-                    "{name} stays armed, so an old worker may still lead; see `apelora network-lease show` there"
-                )));
+                    "{name} stays armed, so an old worker may still lead; see there:"
+                ))
+                .advising("apelora network-lease show"));
             }
             Some(_) => std::thread::sleep(POLL_INTERVAL),
         }

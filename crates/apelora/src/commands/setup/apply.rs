@@ -80,15 +80,17 @@ pub(super) fn check_network(steps: &[Step]) -> Result<(), CommandError> {
             (true, Some(other)) => {
                 return Err(CommandError::escaped(format_args!(
                     "{other} has a replicated database already; get a token with `apelora host add` there, and run \
-                     `apelora setup --join TOKEN` here"
-                )));
+                     here:"
+                ))
+                .advising("apelora setup --join TOKEN"));
             }
             (false, None) => {
                 return Err(CommandError::escaped(format_args!(
-                    "no database answers on port {GALERA_PORT} of {}; see `apelora-galera status` on the first host, and \
-                     open the TCP ports 4444, 4567 and 4568 between the hosts",
+                    "no database answers on port {GALERA_PORT} of {}; open the TCP ports 4444, 4567 and 4568 between \
+                     the hosts, and see on the first host:",
                     list(others)
-                )));
+                ))
+                .advising("apelora-galera status"));
             }
             _ => {}
         }
@@ -211,8 +213,9 @@ impl Work<'_> {
             Schema { usable: true, .. } => Ok(()),
             Schema { found: 0, .. } => self.db(url, &["upgrade"], "").map(drop),
             _ => Err(CommandError::escaped(
-                "the database belongs to another version of Apelora; `apelora db status` says what to do",
-            )),
+                "the database belongs to another version of Apelora; see what to do:",
+            )
+            .advising("apelora db status")),
         }
     }
 

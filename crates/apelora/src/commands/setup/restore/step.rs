@@ -140,9 +140,8 @@ fn store_head(files: &Files, joined: &Joined) -> Result<(), CommandError> {
             (outline.head.as_ref().map(|head| head.digest.as_str()), ["is restored from a copy".to_owned()]);
         match store.swap_head(old, &joined.version.head(), &changes, &actor, &stamp).await {
             Ok(true) => Ok(outline),
-            Ok(false) => Err(CommandError::escaped(
-                "another host still uses the database; run `apelora host leave` there",
-            )),
+            Ok(false) => Err(CommandError::escaped("another host still uses the database; run there:")
+                .advising("apelora host leave")),
             Err(error) => Err(CommandError::escaped(error)),
         }
     })?;
