@@ -112,5 +112,5 @@ def test_a_repeated_release_is_confirmed_without_the_list(
         return response
 
     with mock.patch.object(MaintenanceApi, "request", request):
-        cli(*REMOVE, node("n1"), "--reason", "done", code=code)
+        cli(*REMOVE, node(f"n{status}"), "--reason", "done", code=code)
     assert probes == [404]

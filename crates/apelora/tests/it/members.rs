@@ -509,9 +509,9 @@ fn names_of_every_kind_are_asked_for_as_they_are() {
     for name in ["a/b", "s 1", "é", "%2F", "\u{1b}[2J", "-s1"] {
         let refused = fixture.server.run(&["member", "show", "--", name]);
         assert_eq!(refused.code, 1, "{refused:?}");
-        // The name adds neither a line nor a control character to the sentence.
-        let (cause, _) = refused.err.trim_end().split_once("\n  apelora member list\n").unwrap_or((refused.err.trim_end(), ""));
-        assert!(!cause.chars().any(char::is_control) && refused.err.lines().count() <= 3, "{refused:?}"); } for name in ["", ".", ".."] {
+        let error = refused.err.replacen("\n  apelora member list\n", " ", 1);
+        assert!(!error.trim_end().chars().any(char::is_control), "{refused:?}");
+    } for name in ["", ".", ".."] {
         assert_eq!(fixture.server.run(&["member", "show", name]).code, 2, "{name:?}");
     }
 }
