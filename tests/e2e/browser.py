@@ -64,8 +64,8 @@ def looks_good(page, path, full=True):
 
 def shoot(page, path, full):
     """Saves a picture of the page, small enough for the documents."""
-    size = page.evaluate('[innerWidth, Math.min(document.documentElement.scrollHeight, 1900), innerHeight]')
-    clip = {'x': 0, 'y': 0, 'width': size[0], 'height': size[1] if full else size[2], 'scale': 1}
+    size = page.evaluate('[innerWidth, Math.min(document.documentElement.scrollHeight, 1900), innerHeight, scrollY]')
+    clip = {'x': 0, 'y': 0 if full else size[3], 'width': size[0], 'height': size[1] if full else size[2], 'scale': 1}
     session = page.context.new_cdp_session(page)
     # A page full of text needs stronger compression.
     for quality in (80, 70, 60):

@@ -210,7 +210,7 @@ def changes():
         looks_good(page, SHOTS / 'release')
         page.get_by_label('that I did not add').check()
         page.get_by_role('button', name='Release 2 holds').click()
-        expect(page.locator('h1')).to_have_text('Released 2 holds. 1 node is still held.')
+        expect(page.locator('h1')).to_have_text('Released 2 holds. 1 node stayed out of service.')
 
         page.goto('/ui/servers/s4')
         page.get_by_role('button', name='s4 is off…').click()
@@ -268,7 +268,7 @@ def many_holds():
         page.get_by_role('button', name='Release all 207…').click()
         looks_good(page, SHOTS / 'release-many')
         page.get_by_role('button', name='Release 207 holds').click()
-        result = 'Released 207 holds. 206 nodes are back in service. 1 node is still held.'
+        result = 'Released 207 holds. 206 nodes returned to service. 1 node stayed out of service.'
         expect(page.locator('h1')).to_have_text(result)
         expect(page.locator('#live')).to_have_text('live')
         updates = "performance.getEntriesByType('resource').filter(one => one.initiatorType === 'fetch').length"
@@ -277,7 +277,7 @@ def many_holds():
         eventually(lambda: page.evaluate(updates) > before, 120, 'an update of the page')
         looks_good(page, SHOTS / 'released')
         expect(page.locator('h1')).to_have_text(result)
-        expect(page.locator('#chosen tr', has_text='still held by')).to_contain_text('new disk')
+        expect(page.locator('#chosen tr', has_text='stayed out of service')).to_contain_text('new disk')
         equal(page.complaints, [], 'complaints')
 
 
@@ -304,7 +304,7 @@ def local_times():
             equal(problem in message, True, f'{start}: {message}')
         fill(page, 'Europe/Berlin', '2099-03-28T22:00', '2099-03-28T06:00')
         page.get_by_role('button', name='Add').click()
-        expect(page.locator('#notice')).to_contain_text('is not after its from')
+        expect(page.locator('#notice')).to_contain_text('Check “Until”: the end must be later than the start.')
         expect(page.get_by_label('From, for a window')).to_have_value('2099-03-28T22:00')
         looks_good(page, SHOTS / 'window-refused')
         page.get_by_label('Until').fill('2099-03-29T06:00')
@@ -387,12 +387,15 @@ def manual():
         plain.get_by_label('Search the documents').press('Enter')
         plain.locator('.results').get_by_role('link', name='The codes').click()
         expect(plain.locator('tr:target')).to_contain_text('certificate_ends')
-        expect(plain.locator('tr:target')).to_be_in_viewport()
+        for cell in plain.locator('tr:target td:not(:empty)').all():
+            expect(cell).to_be_in_viewport(ratio=0.99)
 
         page = demo.open()
         page.goto('/ui/docs/search?text=closed+valves')
         expect(page.locator('.results mark').first).to_be_visible()
         looks_good(page, SHOTS / 'search', full=False)
+        page.goto(plain.url)
+        looks_good(page, SHOTS / 'codes', full=False)
         page.goto('/ui/docs/runbooks/night')
         looks_good(page, SHOTS / 'runbook', full=False)
         cut_off = 'lines => lines.filter(line => line.scrollWidth > line.clientWidth).map(line => line.textContent)'

@@ -82,12 +82,11 @@ pub fn added_holds(viewer: &Viewer, report: &[NodeReport]) -> String {
     let planned = viewer.form.get("type") == SCHEDULED_WINDOW;
     let what = if planned { "window" } else { "hold" };
     let done = report.iter().filter(|it| it.outcome.is_success()).count();
-    let have = if done == 1 { "has" } else { "have" };
     let headline = match bulk_report::failures(report) {
-        None => Headline::new(Tone::Fine, format!("{} {have} the {what}.", count(done, "node"))),
+        None => Headline::new(Tone::Fine, format!("{} got the {what}.", count(done, "node"))),
         Some(failures) => Headline::new(
             Tone::Wrong,
-            format!("{done} of {} {have} the {what}. {failures}", count(report.len(), "node")),
+            format!("{done} of {} got the {what}. {failures}", count(report.len(), "node")),
         ),
     };
     let is_open = |it: &&NodeReport| !it.outcome.is_success() && !matches!(it.outcome, Outcome::Missing(_));

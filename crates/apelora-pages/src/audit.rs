@@ -1,14 +1,15 @@
 //! The Audit page: who did what, with the evidence.
 
 use apelora_api::{AuditRow, AuditTrail};
+use apelora_maintenance::json::parse_iso;
 use maud::{Markup, html};
 
 use crate::audit_text::{self, hold_of, text_of};
-use crate::form::folded_filter;
+use crate::form::{Form, folded_filter};
 use crate::headline::Headline;
 use crate::layout::{Section, Viewer};
 use crate::member_state::Tone;
-use crate::text::{truncate, user_text, whole_user_text, without_direction_controls};
+use crate::text::{query_string, truncate, user_text, whole_user_text};
 use crate::time_field::{time_field, with_zone};
 use crate::time_format::PageTime;
 
@@ -29,65 +30,82 @@ impl AuditFilter {
 
     /// Parses the query string of the page's URL. Empty and unknown arguments are ignored.
     pub fn parse(query: &str) -> Self {
-        let mut pairs = Vec::new();
-        for (name, value) in form_urlencoded::parse(query.as_bytes()) {
-            let known = Self::NAMES.into_iter().find(|known| *known == name);
-            if let Some(name) = known.filter(|_| !value.trim().is_empty())
-                && !pairs.iter().any(|(other, _)| *other == name)
-            {
-                let value = value.trim();
-                pairs.push((
-                    name,
-                    if matches!(name, "from" | "until") { with_zone(value) } else { value.to_owned() },
-                ));
-            }
+        let form = Form::parse(query.as_bytes());
+        let value = |name| match name {
+            "from" | "until" => with_zone(form.get(name)),
+            _ => form.get(name).to_owned(),
+        };
+        Self(
+            Self::NAMES
+                .into_iter()
+                .map(|name| (name, value(name)))
+                .filter(|(_, value)| !value.is_empty())
+                .collect(),
+        )
+    }
+
+    /// Says what is wrong with the times, if anything.
+    pub fn problem(&self) -> Option<String> {
+        let time = |name| parse_iso(self.get(name));
+        let is_invalid =
+            |(name, _): &(&'static str, &str)| !self.get(name).is_empty() && time(name).is_none();
+        if let Some((_, label)) = [("from", "From"), ("until", "Before")].into_iter().find(is_invalid) {
+            return Some(format!("Check “{label}”: this is not a time."));
         }
-        Self(pairs)
+        (time("until")? <= time("from")?).then(|| "Check “Before”: it must be later than “From”.".to_owned())
     }
 
     /// The API URL that returns the rows of the page.
     pub fn api_url(&self) -> String {
-        self.url("/apelora/v1/audit", &[("sort_dir", "desc"), ("limit", &PAGE_SIZE.to_string())], true)
+        self.rows_url("/apelora/v1/audit", ("limit", &PAGE_SIZE.to_string()))
+    }
+
+    /// Returns the URL that lists the rows from the first on this page on.
+    fn rows_url(&self, path: &str, argument: (&str, &str)) -> String {
+        let has_words = !self.get("actor").is_empty() || !self.get("reference").is_empty();
+        let as_shown = ("as_shown", if has_words { "true" } else { "" });
+        self.url(path, &[("marker", self.get("marker")), as_shown, ("sort_dir", "desc"), argument])
     }
 
     fn get(&self, name: &str) -> &str {
         self.0.iter().find(|(known, _)| *known == name).map_or("", |(_, value)| value)
     }
 
-    fn url(&self, path: &str, extra_pairs: &[(&str, &str)], with_marker: bool) -> String {
-        let mut query = form_urlencoded::Serializer::new(String::new());
-        let pairs = self.0.iter().filter(|(name, _)| with_marker || *name != "marker");
-        query.extend_pairs(pairs.map(|(name, value)| (*name, value.as_str())));
-        query.extend_pairs(extra_pairs);
-        format!("{path}?{}", query.finish())
+    /// Returns the filters, without the position in the list.
+    fn filters(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().filter(|(name, _)| *name != "marker").map(|(name, value)| (*name, value.as_str()))
+    }
+
+    fn url(&self, path: &str, extra_pairs: &[(&str, &str)]) -> String {
+        format!("{path}?{}", query_string(&Vec::from_iter(self.filters().chain(extra_pairs.iter().copied()))))
     }
 }
 
 /// Renders a page of the audit trail.
 pub fn audit(viewer: &Viewer, trail: &AuditTrail, filter: &AuditFilter) -> String {
     let clock = viewer.clock();
-    let title = match filter.get("member") {
-        _ if trail.audit.is_empty() && filter.0.is_empty() => "Nothing has happened yet.".to_owned(),
-        _ if trail.audit.is_empty() => trail
-            .warning
-            .as_ref()
-            .map_or("Nothing matches.".to_owned(), |why| format!("Nothing matches. {why}")),
-        "" => "What happened, newest first".to_owned(),
-        member => format!("What happened to {}, newest first", without_direction_controls(member)),
+    let headline = |title: &str| Headline::new(Tone::Fine, title);
+    let headline = match filter.get("member") {
+        _ if trail.audit.is_empty() && filter.0.is_empty() => headline("Nothing has happened yet."),
+        _ if trail.audit.is_empty() => headline("Nothing matches.").with_detail(trail.warning.as_deref().unwrap_or(
+            "Each filter needs a whole name or reference. The names of servers, nodes and users are case-sensitive.",
+        )),
+        "" => headline("What happened, newest first"),
+        member => headline(&format!("What happened to {member}, newest first")),
     };
     let content = html! {
-        (Headline::new(Tone::Fine, title).render(None))
-        (folded_filter(filter.0.iter().any(|(name, _)| *name != "marker"), &filter_form(filter)))
+        (headline.render(None))
+        (folded_filter(filter.filters().next().is_some(), &filter_form(filter)))
         @if !trail.audit.is_empty() {
             section #rows.card {
                 ol.audit { @for row in &trail.audit { li id=(format!("row-{}", row.seq)) { (row_details(clock, row)) } } }
             }
             nav.actions aria-label="More" {
                 @if let Some(last) = trail.audit.last().filter(|_| trail.next.is_some()) {
-                    a.button href=(filter.url(Section::Audit.url(), &[("marker", &last.seq.to_string())], false)) { "Older" }
+                    a.button href=(filter.url(Section::Audit.url(), &[("marker", &last.seq.to_string())])) { "Older" }
                 }
                 @for (format, name) in FORMATS {
-                    a.button download={ "audit." (format) } href=(filter.url("/ui/export/audit", &[("sort_dir", "desc"), ("format", format)], true)) {
+                    a.button download={ "audit." (format) } href=(filter.rows_url("/ui/export/audit", ("format", format))) {
                         @if filter.get("marker").is_empty() { "Newest 1,000 as " } @else { "1,000 from here as " } (name)
                     }
                 }
@@ -97,7 +115,7 @@ pub fn audit(viewer: &Viewer, trail: &AuditTrail, filter: &AuditFilter) -> Strin
     viewer.page(Some(Section::Audit), "Audit", &content)
 }
 
-/// Renders the filters alone, after the API has refused them for the reason `problem`.
+/// Renders the filters alone, after they were refused for the reason `problem`.
 pub fn refused_audit_filter(viewer: &Viewer, filter: &AuditFilter, problem: &str) -> String {
     let content = html! {
         (Headline::new(Tone::Wrong, "A filter is not valid.").with_detail(problem).render(None))
@@ -124,8 +142,8 @@ fn filter_form(filter: &AuditFilter) -> Markup {
                 }
             }
             div.whole {}
-            (time_field("from", "From", filter.get("from"), false))
-            (time_field("until", "Before", filter.get("until"), false))
+            (time_field(None, "from", "From", filter.get("from"), false))
+            (time_field(None, "until", "Before", filter.get("until"), false))
             button { "Show" }
         }
     }

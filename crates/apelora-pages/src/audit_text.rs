@@ -6,7 +6,7 @@ use apelora_maintenance::{CONDUCTOR, MaintenanceAction, entry_types};
 use maud::{Markup, html};
 use serde_json::Value;
 
-use crate::hold_text::type_name;
+use crate::hold_text::{event_verb, type_name};
 use crate::member_state::{Tone, badge};
 use crate::text::{node_url, prose, sentence, server_url, user_name, user_text};
 use crate::time_format::format_secs;
@@ -25,22 +25,11 @@ pub(crate) fn text_of<'a>(object: Option<&'a Value>, name: &str) -> Option<&'a s
 /// Says what happened in one sentence.
 pub(crate) fn describe(row: &AuditRow) -> String {
     let entry = hold_of(row);
-    let entry_type = text_of(entry, "type");
-    let is_by_clock = entry_type == Some(entry_types::SCHEDULED_WINDOW) && row.user == CONDUCTOR;
-    let verb = match row.action.parse() {
-        Ok(MaintenanceAction::Asserted) if is_by_clock => "began",
-        Ok(MaintenanceAction::Released) if is_by_clock => "ended",
-        Ok(MaintenanceAction::Asserted) => "added",
-        Ok(MaintenanceAction::Amended) => "changed",
-        Ok(MaintenanceAction::Released) => "released",
-        Ok(MaintenanceAction::Planned) => "planned",
-        Ok(MaintenanceAction::Cancelled) => "cancelled",
-        Ok(MaintenanceAction::Missed) => "missed",
-        // The summary already begins with the server's name.
-        _ if row.member.is_some() => return row.summary.clone(),
-        _ => return sentence(&row.summary),
+    let Some((entry_type, stored)) = text_of(entry, "type").zip(row.action.strip_prefix("maintenance."))
+    else {
+        return stored_summary(row);
     };
-    let Some(entry_type) = entry_type else { return sentence(&row.summary) };
+    let verb = event_verb(stored, entry_type, Some(&row.user));
     let reference = text_of(entry, "reference").map(|text| format!(" ({text})")).unwrap_or_default();
     // A fault's reason says that the server is out of service, which is no longer true.
     let is_over = entry_type == entry_types::FAULT && verb == "released";
@@ -51,6 +40,17 @@ pub(crate) fn describe(row: &AuditRow) -> String {
     sentence(&format!("{} {verb}{cause}{reference}{reason}", type_name(entry_type)))
 }
 
+/// Returns the row's own summary, with its user's display name.
+fn stored_summary(row: &AuditRow) -> String {
+    let words = row.summary.split_inclusive([' ', ',']).map(|word| match word.strip_prefix(&row.user) {
+        Some(end @ ("" | " " | ",")) => [user_name(&row.user), end].concat(),
+        _ => word.to_owned(),
+    });
+    let summary: String = words.collect();
+    // The summary already begins with the name of the server or the user.
+    if row.member.is_some() { summary } else { sentence(&summary) }
+}
+
 /// Shows the outcome if it was not a success, and whether a window began or ended late.
 pub(crate) fn outcome_badge(row: &AuditRow) -> Markup {
     let late_secs = row.evidence.as_ref().and_then(|evidence| evidence["late_seconds"].as_f64());
@@ -59,7 +59,7 @@ pub(crate) fn outcome_badge(row: &AuditRow) -> Markup {
         @match row.outcome {
             RecordOutcome::Success => {}
             // No label if Apelora itself chose not to act, for example by leaving an instance in place.
-            RecordOutcome::Refused if actor(&row.user) == APELORA => {}
+            RecordOutcome::Refused if !row.is_by_person() => {}
             RecordOutcome::Refused => { (badge(Tone::Wait, "refused")) " " }
             _ => { (badge(Tone::Wrong, row.outcome.as_str())) " " }
         }
@@ -77,7 +77,7 @@ pub(crate) fn subject(row: &AuditRow) -> Option<(&str, String)> {
 
 /// Renders a part of [`describe`]'s sentence. The rows of people and of holds can quote a reason.
 pub(crate) fn render(row: &AuditRow, text: &str) -> Markup {
-    let is_own_text = actor(&row.user) == APELORA && row.action.parse::<MaintenanceAction>().is_err();
+    let is_own_text = !row.is_by_person() && row.action.parse::<MaintenanceAction>().is_err();
     if is_own_text { prose(text) } else { user_text(text) }
 }
 

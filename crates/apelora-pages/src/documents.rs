@@ -4,6 +4,7 @@
 
 mod code_block;
 pub(crate) mod search;
+mod table;
 
 use maud::{Markup, PreEscaped, html};
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
@@ -133,23 +134,11 @@ fn render(file: &str, mut events: Vec<Event<'_>>) -> Markup {
         _ => true,
     });
     code_block::split_lines(&mut events);
+    table::label_cells(&mut events);
     let mut html = String::new();
     pulldown_cmark::html::push_html(&mut html, events.into_iter());
-    // Both can scroll sideways, for which a keyboard needs the focus.
-    let html = html.replace("<pre>", r#"<pre tabindex="0">"#).replace("<table>", r#"<table tabindex="0">"#);
-    PreEscaped(with_row_anchors(&html))
-}
-
-/// Numbers the rows of all table bodies, so that a search result can link to one.
-fn with_row_anchors(html: &str) -> String {
-    let mut numbered = String::with_capacity(html.len());
-    for (number, part) in html.split("<tr><td").enumerate() {
-        if number > 0 {
-            numbered.push_str(&format!("<tr id=\"{}\"><td", row_anchor(number)));
-        }
-        numbered.push_str(part);
-    }
-    numbered
+    // It can scroll sideways, for which a keyboard needs the focus.
+    PreEscaped(html.replace("<pre>", r#"<pre tabindex="0">"#))
 }
 
 fn row_anchor(number: usize) -> String {
@@ -291,6 +280,19 @@ pub(crate) mod tests {
             "<pre tabindex=\"0\"><code><span>03:00  &lt;b&gt;\n</span><span>\n</span>\
              <span class=\"aligned\">s1   on  yes\n</span></code></pre>\n<p>after</p>\n"
         );
+    }
+
+    #[test]
+    fn cells_have_the_title_of_their_column() {
+        let markdown =
+            "| code | `a` \"b\" | |\n|---|--:|---|\n| x | y | z |\n\n| c | d |\n|---|---|\n| v | w |";
+        let page = render(SUMMARY, parse(markdown)).into_string();
+        for row in [
+            r#"<tr id="row-1"><td>x</td><td data-label="a &quot;b&quot;">y</td><td>z</td></tr>"#,
+            r#"<tr id="row-2"><td>v</td><td data-label="d">w</td></tr>"#,
+        ] {
+            assert!(page.contains(row), "{row} in {page}");
+        }
     }
 
     #[test]

@@ -58,16 +58,15 @@ impl<'a> Clash<'a> {
         let what = type_name(&self.entry.entry_type);
         let other_reference =
             if viewer.is_operator { " To keep both, give the new one another reference." } else { "" };
+        let exists = format!("A {what} of yours already exists on the node.");
         if !is_changeable(self.entry) {
-            format!("A {what} of yours already exists on the node.{other_reference}")
+            format!("{exists}{other_reference}")
         } else if self.entry.entry_type == SCHEDULED_WINDOW {
             format!(
                 "The new window overlaps one of yours. To replace that one, tick the box.{other_reference}"
             )
         } else {
-            format!(
-                "A {what} of yours already exists on the node. To replace it, tick the box.{other_reference}"
-            )
+            format!("{exists} To replace it, tick the box.{other_reference}")
         }
     }
 }

@@ -5,7 +5,7 @@ use apelora_maintenance::entry_types::{self, LEGAL_HOLD, OPERATOR_HOLD, POWER_LO
 use apelora_maintenance::json::parse_iso;
 use maud::{Markup, html};
 
-use crate::form::{Form, FormAction, HoldPermissions, submit, text_field};
+use crate::form::{Form, FormAction, HoldPermissions, TextField, folded_form, submit, text_field};
 use crate::hold_clash::is_changeable;
 use crate::hold_text::{POWER_LOCK_EFFECT, type_name};
 use crate::layout::Viewer;
@@ -87,10 +87,17 @@ pub fn meets_other_window(
 /// It posts to `url`, or else to its page. `end` follows the fields, and has the button.
 pub(crate) fn add_form(viewer: &Viewer, url: Option<&str>, types: &[&str], end: &Markup) -> Markup {
     let refused = viewer.refused_form(FormAction::Add, None);
-    let sent = |name| refused.map_or("", |form| form.get(name));
     let selected_type = refused.map_or(OPERATOR_HOLD, |form| form.get("type"));
     // Only operators may give references, and only they may add legal holds.
     let has_reference = types.contains(&LEGAL_HOLD);
+    let placeholder = "change, ticket or case";
+    let reference = TextField {
+        name: "reference",
+        label: "Reference",
+        placeholder,
+        is_optional: true,
+        ..TextField::default()
+    };
     html! {
         form.row method="post" action=[url] {
             (viewer.page_id_field())
@@ -101,11 +108,11 @@ pub(crate) fn add_form(viewer: &Viewer, url: Option<&str>, types: &[&str], end: 
             }
             (text_field(refused, "reason", "Reason", "what is going on"))
             @if has_reference {
-                label { "Reference" input name="reference" value=(sent("reference")) placeholder="change, ticket or case" autocomplete="off"; }
+                (reference.render(refused))
             }
             div.whole {}
-            (time_field("from", "From, for a window", sent("from"), false))
-            (time_field("until", "Until", sent("until"), false))
+            (time_field(refused, "from", "From, for a window", "", false))
+            (time_field(refused, "until", "Until", "", false))
             (end)
         }
         ul.hints.quiet {
@@ -132,23 +139,19 @@ pub(crate) fn is_amendable(viewer: &Viewer, entry: &MaintenanceEntry, permission
 /// Renders the folded form that changes the reason and the times of the viewer's own entry.
 pub(crate) fn amend_form(viewer: &Viewer, entry: &MaintenanceEntry) -> Markup {
     let refused = viewer.refused_form(FormAction::Amend, Some(&entry.uuid));
-    let value = |name, stored: Option<&str>| {
-        refused.map_or(stored.unwrap_or_default(), |form| form.get(name)).to_owned()
-    };
-    html! {
-        details id=(format!("amend-{}", entry.uuid)) open[refused.is_some()] data-keep[refused.is_some()] {
-            summary { "Change" }
-            form.stack method="post" {
-                input type="hidden" name="hold" value=(entry.uuid);
-                (version_field(entry)) (viewer.page_id_field())
-                label { "New reason" input name="reason" value=(value("reason", entry.reason.as_deref())) autocomplete="off" required; }
-                @if entry.is_planned() { (time_field("from", "New start", &value("from", entry.from()), true)) }
-                @if entry.entry_type != LEGAL_HOLD {
-                    // The API keeps an end that is left out, so an empty field could not remove it.
-                    (time_field("until", "New end", &value("until", entry.until()), entry.until().is_some()))
-                }
-                div.actions { (submit(FormAction::Amend, "", "Save")) }
+    let value = entry.reason.as_deref().unwrap_or_default();
+    let form = html! {
+        form.stack method="post" {
+            input type="hidden" name="hold" value=(entry.uuid);
+            (version_field(entry)) (viewer.page_id_field())
+            (TextField { name: "reason", label: "New reason", value, ..TextField::default() }.render(refused))
+            @if entry.is_planned() { (time_field(refused, "from", "New start", entry.from().unwrap_or_default(), true)) }
+            @if entry.entry_type != LEGAL_HOLD {
+                // The API keeps an end that is left out, so an empty field could not remove it.
+                (time_field(refused, "until", "New end", entry.until().unwrap_or_default(), entry.until().is_some()))
             }
+            div.actions { (submit(FormAction::Amend, "", "Save")) }
         }
-    }
+    };
+    folded_form(&format!("amend-{}", entry.uuid), "Change", refused, &form)
 }

@@ -1,7 +1,7 @@
 //! The words and tags for a maintenance entry, which several pages show.
 
 use apelora_api::MaintenanceEntry;
-use apelora_maintenance::{Scope, entry_types};
+use apelora_maintenance::{CONDUCTOR, Scope, entry_types};
 use maud::{Markup, html};
 
 use crate::member_state::{Tone, badge};
@@ -27,6 +27,19 @@ pub(crate) fn type_name(entry_type: &str) -> String {
         entry_types::OPERATOR_HOLD => "hold".to_owned(),
         entry_types::LEGACY => "maintenance flag".to_owned(),
         other => other.replace('_', " "),
+    }
+}
+
+/// Returns the display form of the verb in an audit row or a history event. `user` is `None` if the API hides it.
+pub(crate) fn event_verb<'a>(stored: &'a str, entry_type: &str, user: Option<&str>) -> &'a str {
+    let is_by_clock =
+        entry_type == entry_types::SCHEDULED_WINDOW && user.is_none_or(|user| user == CONDUCTOR);
+    match stored {
+        "asserted" if is_by_clock => "began",
+        "released" if is_by_clock => "ended",
+        "asserted" => "added",
+        "amended" | "reason changed" | "times changed" => "changed",
+        other => other,
     }
 }
 

@@ -142,6 +142,7 @@ impl Viewer {
     /// Renders a page and highlights `section` in the navigation.
     pub(crate) fn page(&self, section: Option<Section>, title: &str, content: &Markup) -> String {
         let time = self.clock().time_of_day(&apelora_maintenance::json::format_iso(self.now));
+        let notice = self.form.field_notice().or_else(|| self.notice.clone());
         let page = html! {
             (DOCTYPE)
             html lang="en" {
@@ -178,7 +179,7 @@ impl Viewer {
                         }
                     }
                     (self.cluster_summary)
-                    main #main { (FlashMessage::render(self.notice.as_ref())) (content) }
+                    main #main { (FlashMessage::render(notice.as_ref(), &time)) (content) }
                     footer {
                         a href="/ui/docs/" { "Documents" }
                         @if !self.sections.is_empty() { " · " a href="/ui/api" { "API reference" } }

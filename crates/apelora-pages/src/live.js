@@ -12,6 +12,8 @@ const SENDING_MS = 10000;
 /** For how long the notice of a successful action outlasts updates. */
 const NOTICE_MS = 10000;
 const DAY_MS = 86400000;
+/** What updates leave as it is: a preview or its result, a notice, and a form that was sent or refused. */
+const KEPT = ":is(#steps, #notice, form)[data-keep], [data-keep] form";
 
 const live = document.getElementById("live");
 /** How far the user's clock is ahead of the server's. */
@@ -140,15 +142,27 @@ function showIfOutdated(kept, fresh) {
   form.append(text);
 }
 
+/** Returns by what an update matches a node, or an empty string if by its position. */
+function keyOf(node) {
+  return node.id || (node.nodeName === "FORM" ? "form" : "");
+}
+
+/** Moves the content of a dialog into its parent, which is where the server shows a refused form. */
+function unwrapDialog(parent) {
+  for (const part of parent.querySelectorAll(":scope > [popovertarget], :scope > [popover] > h2")) part.remove();
+  const dialog = parent.querySelector(":scope > [popover]");
+  dialog?.replaceWith(...dialog.childNodes);
+}
+
 /**
  * Patches `old` to match `fresh`. Unchanged elements keep their focus, selection and typed text.
- * Elements are matched by id, others by position. Those with `data-keep` stay as they are, and so does a form
- * in use that would otherwise act on something else. Their parts with `data-live` are updated all the same.
+ * Those that match `KEPT` stay as they are, and so does a form in use that would otherwise act on something else.
+ * Their parts with `data-live` are updated all the same.
  */
 function update(old, fresh) {
   if (old.isEqualNode(fresh)) return;
   const isReviewed = old.nodeName === "FORM" && isInUse(old) && subjectOf(old) !== subjectOf(fresh);
-  if (isReviewed || old.dataset?.keep !== undefined) {
+  if (isReviewed || old.matches?.(KEPT)) {
     for (const part of old.querySelectorAll("[data-live]")) {
       update(part, fresh.querySelector?.(`#${part.id}`) ?? part.cloneNode());
     }
@@ -156,23 +170,26 @@ function update(old, fresh) {
   }
   if (old.nodeName !== fresh.nodeName || old.id !== fresh.id) return void old.replaceWith(fresh);
   if (old.nodeType !== Node.ELEMENT_NODE) return void (old.data = fresh.data);
+  if (old.matches("[data-keep]:has(> form)")) unwrapDialog(fresh);
   for (const { name } of [...old.attributes]) {
-    // Keep sections open that the user expanded.
-    if (name !== "open" && !fresh.hasAttribute(name)) old.removeAttribute(name);
+    // The server does not know which sections the user has expanded, nor which form it has refused.
+    if (!["open", "data-keep"].includes(name) && !fresh.hasAttribute(name)) old.removeAttribute(name);
   }
   for (const { name, value } of fresh.attributes) {
     if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   }
   const children = [...fresh.childNodes];
-  const ids = new Set(children.map(({ id }) => id));
+  const keys = new Set(children.map(keyOf));
   for (const child of [...old.childNodes]) {
-    if (child.id && !ids.has(child.id)) child.remove();
+    if (keyOf(child) && !keys.has(keyOf(child))) child.remove();
   }
   children.forEach((child, i) => {
-    const existing = old.childNodes[i];
-    const match = child.id ? [...old.childNodes].slice(i).find(({ id }) => id === child.id) : existing;
-    if (!match || (match.id ?? "") !== (child.id ?? "")) return void old.insertBefore(child, existing ?? null);
-    if (match !== existing) old.insertBefore(match, existing);
+    const [existing, key] = [old.childNodes[i], keyOf(child)];
+    const match = key ? [...old.childNodes].slice(i).find((node) => keyOf(node) === key) : existing;
+    if (!match || keyOf(match) !== key) return void old.insertBefore(child, existing ?? null);
+    // Moving `match` would take the focus from it, so the text before it goes first.
+    while (key && !keyOf(old.childNodes[i])) old.childNodes[i].remove();
+    if (match !== old.childNodes[i]) old.insertBefore(match, old.childNodes[i]);
     update(match, child);
   });
   while (old.childNodes.length > children.length) old.lastChild.remove();
@@ -212,6 +229,7 @@ async function fetchAndPatch() {
     update(document.getElementById("main"), page.getElementById("main"));
     const [summary, freshSummary] = [document, page].map((root) => root.getElementById("cluster"));
     if (summary && freshSummary) update(summary, freshSummary);
+    syncChoice({});
     showLiveStatus(true);
   } catch {
     showLiveStatus(false);
@@ -276,6 +294,23 @@ function sendOnce(event) {
   }, SENDING_MS);
 }
 
+/** Keeps the box "Select all" and the boxes of its form alike. `target` is the box that the user has changed, if any. */
+function syncChoice({ target }) {
+  const all = document.getElementById("choose-all");
+  if (!all) return;
+  const boxes = [...all.form.querySelectorAll(".choice input")];
+  if (target === all) for (const box of boxes) box.checked = all.checked;
+  all.checked = boxes.every(({ checked }) => checked);
+  all.indeterminate = !all.checked && boxes.some(({ checked }) => checked);
+}
+
+/** Lets the notice of a successful action go, which an update in the meantime may have outdated. */
+function expireNotice() {
+  const notice = document.querySelector("#notice.fine");
+  notice?.removeAttribute("data-keep");
+  if (notice) refresh();
+}
+
 /** Loads a page anew that the Back button has restored with a sent form. */
 function renewRestoredPage({ persisted }) {
   if (persisted && document.querySelector("form[data-keep]")) location.reload();
@@ -292,6 +327,7 @@ function removeNoticeFromUrl() {
 removeNoticeFromUrl();
 localize(document);
 document.addEventListener("input", checkTimeField);
+document.addEventListener("change", syncChoice);
 document.addEventListener("formdata", addZones);
 document.addEventListener("click", ignoreSecondClick);
 document.addEventListener("submit", sendOnce);
@@ -300,7 +336,7 @@ if (live) {
   showLiveStatus(true);
   listen();
   document.addEventListener("visibilitychange", listen);
-  setTimeout(() => document.querySelector("#notice.fine")?.removeAttribute("data-keep"), NOTICE_MS);
+  setTimeout(expireNotice, NOTICE_MS);
   setInterval(() => showAges(document), 1000);
   setInterval(() => document.hidden && refresh(), HIDDEN_MS);
 }

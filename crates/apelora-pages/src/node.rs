@@ -8,14 +8,14 @@ use maud::{Markup, html};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::form::{FormAction, HoldPermissions, submit, text_field};
+use crate::form::{FormAction, HoldPermissions, folded_form, submit, text_field};
 use crate::headline::Headline;
 use crate::hold_clash::{Clash, is_changeable};
 use crate::hold_filter::HoldFilter;
 use crate::hold_form::{add_form, amend_form, is_amendable, new_hold, replacement_box};
 use crate::hold_text::{
-    LEGAL_HOLD_QUESTION, LEGAL_HOLD_RELEASE, POWER_LOCK_RELEASE, author, needs_note, period, reason, summary,
-    type_name, type_tag,
+    LEGAL_HOLD_QUESTION, LEGAL_HOLD_RELEASE, POWER_LOCK_RELEASE, author, event_verb, needs_note, period,
+    reason, summary, type_name, type_tag,
 };
 use crate::layout::{Section, Viewer};
 use crate::member_state::Tone;
@@ -162,14 +162,7 @@ fn add_hold_form(viewer: &Viewer, node: &Node, entries: &[MaintenanceEntry], typ
         }
         (submit(FormAction::Add, "main", "Add"))
     };
-    html! {
-        section #add.card {
-            details #add-hold open[refused.is_some()] data-keep[refused.is_some()] {
-                summary { "Add a hold" }
-                (add_form(viewer, None, types, &end))
-            }
-        }
-    }
+    html! { section #add.card { (folded_form("add-hold", "Add a hold", refused, &add_form(viewer, None, types, &end))) } }
 }
 
 /// Whether the page offers to release the entry. Fault entries are excluded: Apelora releases them itself.
@@ -280,23 +273,21 @@ fn release_form(viewer: &Viewer, entry: &MaintenanceEntry) -> Markup {
         return html! { form method="post" { (hidden) (submit(action, "", label)) } };
     }
     let refused = viewer.refused_form(action, Some(&entry.uuid));
-    html! {
-        details id=(format!("release-{}", entry.uuid)) open[refused.is_some()] data-keep[refused.is_some()] {
-            summary { (label) }
-            form.stack method="post" {
-                (hidden)
-                @if let Some((warning, question)) = warning {
-                    p { (warning) }
-                    @if needs_note(entry, &viewer.name) {
-                        @if entry_types::locks_power(&entry.entry_type) { p { (author(entry)) " may be working there." } }
-                        (text_field(refused, "note", question, ""))
-                    }
+    let form = html! {
+        form.stack method="post" {
+            (hidden)
+            @if let Some((warning, question)) = warning {
+                p { (warning) }
+                @if needs_note(entry, &viewer.name) {
+                    @if entry_types::locks_power(&entry.entry_type) { p { (author(entry)) " may be working there." } }
+                    (text_field(refused, "note", question, ""))
                 }
-                @if is_foreign { (confirmation_box(&html! { "Yes, end it, although " b { (author(entry)) } " added it." })) }
-                div.actions { (submit(action, "", &button)) }
             }
+            @if is_foreign { (confirmation_box(&html! { "Yes, end it, although " b { (author(entry)) } " added it." })) }
+            div.actions { (submit(action, "", &button)) }
         }
-    }
+    };
+    folded_form(&format!("release-{}", entry.uuid), label, refused, &form)
 }
 
 /// Formats a string without quotes, and any other value as JSON.
@@ -306,7 +297,8 @@ fn display_value(value: &Value) -> String {
 
 fn history_item(clock: PageTime, record: &HistoryRecord, references: &BTreeMap<String, String>) -> Markup {
     let text = record.event.as_deref().unwrap_or_default();
-    let text = describe_entry_event(text, references).unwrap_or_else(|| sentence(text));
+    let text =
+        describe_entry_event(text, record.user.as_deref(), references).unwrap_or_else(|| sentence(text));
     html! {
         li {
             span.at { @if let Some(at) = &record.created_at { (clock.time_of_day(at)) } }
@@ -322,14 +314,16 @@ fn history_item(clock: PageTime, record: &HistoryRecord, references: &BTreeMap<S
 /// `Maintenance asserted: operator_hold (scope system, entry 5d…): new disk`.
 ///
 /// Returns `None` if `event` does not have that form.
-fn describe_entry_event(event: &str, references: &BTreeMap<String, String>) -> Option<String> {
+fn describe_entry_event(
+    event: &str,
+    user: Option<&str>,
+    references: &BTreeMap<String, String>,
+) -> Option<String> {
     let EntryEvent { action, entry_type, entry, reason } = EntryEvent::parse(event)?;
-    let reworded = [("asserted", "added"), ("reason changed", "changed")]
-        .into_iter()
-        .find_map(|(stored, plain)| Some(format!("{plain}{}", action.strip_prefix(stored)?)));
-    let action = reworded.as_deref().unwrap_or(action);
+    let (verb, remark) = action.split_at(action.find(", ").unwrap_or(action.len()));
+    let verb = event_verb(verb, entry_type, user);
     let reference = references.get(entry).map(|reference| format!(" ({reference})")).unwrap_or_default();
-    Some(sentence(&format!("{} {action}{reference}{reason}", type_name(entry_type))))
+    Some(sentence(&format!("{} {verb}{remark}{reference}{reason}", type_name(entry_type))))
 }
 
 /// The parts of a history event about a maintenance entry.
@@ -358,7 +352,7 @@ mod tests {
     #[test]
     fn events_of_entries_are_plain() {
         let references = BTreeMap::from([("5e".to_owned(), "CHG-1".to_owned())]);
-        let plain = |event: &str| describe_entry_event(event, &references);
+        let plain = |event: &str| describe_entry_event(event, Some("conductor"), &references);
         assert_eq!(
             plain("Maintenance released: operator_hold (scope system, entry 5e): row C").as_deref(),
             Some("Hold released (CHG-1): row C.")
@@ -381,8 +375,15 @@ mod tests {
         );
         assert_eq!(
             plain("Maintenance asserted, 40 s late: scheduled_window (scope system, entry 5d)").as_deref(),
-            Some("Scheduled window added, 40 s late.")
+            Some("Scheduled window began, 40 s late.")
         );
+        for (user, text) in [(Some("conductor"), "ended"), (None, "ended"), (Some("anna"), "released")] {
+            let event = "Maintenance released: scheduled_window (scope system, entry 5d)";
+            assert_eq!(
+                describe_entry_event(event, user, &references),
+                Some(format!("Scheduled window {text}."))
+            );
+        }
         assert_eq!(plain("Node moved to provision state \"active\""), None);
     }
 }

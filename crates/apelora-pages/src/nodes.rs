@@ -1,5 +1,7 @@
 //! The Nodes page: search all nodes, and add a hold to several at once.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use apelora_api::NodeEntry;
 use apelora_maintenance::entry_types;
 use maud::{Markup, html};
@@ -34,12 +36,15 @@ pub struct NodeList {
 /// The filters in the URL of the Nodes page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodesQuery {
-    /// Search text, matched against the name, UUID, projects, state, resource class, description and reason.
+    /// Search text, matched against the name, UUID, projects, state, resource class, description, reason and
+    /// references.
     pub text: String,
     /// `true` selects nodes that are out of service, `false` nodes in service, and an empty string all nodes.
     pub maintenance: String,
     /// The UUID of the last node on the page before.
     pub marker: String,
+    /// The references that contain the search text, by the UUID of their node.
+    pub references: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl NodesQuery {
@@ -53,7 +58,27 @@ impl NodesQuery {
             text: text("text"),
             maintenance: if is_known { maintenance } else { String::new() },
             marker: text("marker"),
+            references: BTreeMap::new(),
         }
+    }
+
+    /// Makes the search find the nodes of those `holds` whose reference contains the text.
+    pub fn add_references(&mut self, holds: &[NodeEntry]) {
+        for NodeEntry { node, entry, .. } in holds {
+            let reference = entry.reference().filter(|reference| entry_types::is_ticket(reference));
+            if let Some(reference) =
+                reference.filter(|reference| matches_search(&self.text, [reference].iter()))
+            {
+                self.references.entry(node.uuid.clone()).or_default().insert(reference.to_owned());
+            }
+        }
+    }
+
+    /// Returns the stored names of the entry types whose display name the search text may refer to.
+    pub fn entry_types(&self) -> impl Iterator<Item = &'static str> {
+        let words = self.text.split(':').next().unwrap_or_default();
+        let names = entry_types::TYPES.iter().map(|entry_type| entry_type.name);
+        names.filter(move |name| matches_search(words, [type_name(name)].iter()))
     }
 
     /// Returns the API URL that lists the nodes after `marker`, sorted by name.
@@ -75,7 +100,8 @@ impl NodesQuery {
         let Node { uuid, name, owner, lessee, provision_state, resource_class, description, .. } = node;
         let fields =
             [name, owner, lessee, provision_state, resource_class, description, &node.maintenance_reason];
-        matches_search(&self.text, fields.into_iter().flatten().chain([uuid]))
+        self.references.contains_key(uuid)
+            || matches_search(&self.text, fields.into_iter().flatten().chain([uuid, &display_reasons(node)]))
     }
 
     fn page_url(&self, marker: &str) -> String {
@@ -102,20 +128,20 @@ pub fn nodes(
         let own = planned.iter().filter(|window| window.node.uuid == node.uuid);
         own.filter_map(|window| window.entry.from()).min().map(|from| viewer.clock().date_and_time(from))
     };
-    let table = table(visible, next_window, has_checkboxes.then_some(&selectable[..]));
+    let table = table(visible, filter, next_window, has_checkboxes.then_some(&selectable[..]));
+    let table = html! { section #nodes.card { (table) } };
     let content = html! {
         (headline(visible, is_page_full(matching), filter).render(None))
         (filter_form(filter))
-        @if !visible.is_empty() {
-            section #nodes.card {
-                @if has_checkboxes {
-                    form action=(ADD_HOLD_URL) {
-                        (table)
-                        div.actions { button { "Add a hold to the chosen…" } }
-                    }
-                } @else { (table) }
+        @if has_checkboxes {
+            form #choose.cards action=(ADD_HOLD_URL) {
+                div #buttons.actions.sticky {
+                    label.tick.scripted { input #choose-all type="checkbox"; "Select all" }
+                    button { "Add a hold to the chosen…" }
+                }
+                (table)
             }
-        }
+        } @else if !visible.is_empty() { (table) }
         @if !filter.marker.is_empty() || is_page_full(matching) {
             p.actions {
                 @if !filter.marker.is_empty() { a.button href=(filter.page_url("")) { "First page" } }
@@ -157,7 +183,7 @@ fn headline(visible: &[Node], has_more: bool, filter: &NodesQuery) -> Headline {
 fn filter_form(filter: &NodesQuery) -> Markup {
     html! {
         form #filter.card.row role="search" action=(Section::Nodes.url()) {
-            label.wide { "Search" input type="search" name="text" value=(filter.text) placeholder="name, project, class, reason"; }
+            label.wide { "Search" input type="search" name="text" value=(filter.text) placeholder="name, project, class, reason, reference"; }
             label { "Show"
                 select name="maintenance" {
                     @for (value, text) in [("", "all nodes"), ("true", "out of service"), ("false", "in service")] {
@@ -184,6 +210,7 @@ fn display_reasons(node: &Node) -> String {
 /// Renders a table of nodes. `selectable` says for each node whether it gets a checkbox.
 fn table(
     nodes: &[Node],
+    filter: &NodesQuery,
     next_window: impl Fn(&Node) -> Option<Markup>,
     selectable: Option<&[bool]>,
 ) -> Markup {
@@ -205,7 +232,10 @@ fn table(
                             @if node.maintenance == Some(true) { (badge(Tone::Wait, "out of service")) } @else { (badge(Tone::Fine, "in service")) }
                             @if let Some(from) = next_window(node) { span.below { "window planned for " (from) } }
                         }
-                        td.reason data-label="Reason" { @if node.maintenance_reason.is_some() { (user_text(&display_reasons(node))) } }
+                        td.reason data-label="Reason" {
+                            @for reference in filter.references.get(&node.uuid).into_iter().flatten() { b { (user_text(reference)) } " " }
+                            @if node.maintenance_reason.is_some() { (user_text(&display_reasons(node))) }
+                        }
                         td data-label="Owner" { (node.owner.as_deref().unwrap_or_default()) }
                         td data-label="Lessee" { (node.lessee.as_deref().unwrap_or_default()) }
                         td data-label="State" { (node.provision_state.as_deref().unwrap_or_default()) }

@@ -8,7 +8,7 @@ use apelora_maintenance::entry_types;
 use maud::{Markup, html};
 
 use crate::bulk_report::{self, NodeReport};
-use crate::form::{FormAction, submit};
+use crate::form::{FormAction, TextField, submit};
 use crate::headline::Headline;
 use crate::hold_filter::HoldFilter;
 use crate::hold_selection::{HoldSelection, ReviewedHold, SELECTED_MAX, is_releasable};
@@ -80,7 +80,7 @@ pub fn release(viewer: &Viewer, page: &ReleasePage<'_>) -> String {
         } @else {
             (form(viewer, page.filter, &selected, count_nodes(&rows).0))
             @let what = if is_planned { "Window" } else { "Released" };
-            (table(viewer.clock(), &rows, is_planned, [what, "Then", "returns to service", "stays out of service"]))
+            (table(viewer.clock(), &rows, is_planned, [what, "returns to service", "stays out of service"]))
         }
     };
     render(viewer, page.filter, &headline, &content, false)
@@ -98,8 +98,6 @@ pub fn released(
     let ended: Vec<_> = changed.filter_map(|it| Some((&it.node, it.hold.as_ref()?))).collect();
     let rows = active.map(|active| rows(viewer, filter, &ended, active)).unwrap_or_default();
     let (returned, held) = count_nodes(&rows);
-    let is_or_are =
-        |nodes: usize| format!("{} {}", count(nodes, "node"), if nodes == 1 { "is" } else { "are" });
     let (verb, noun) = if is_planned { ("Cancelled", "planned window") } else { ("Released", "hold") };
     let failures = bulk_report::failures(report);
     let mut title = match &failures {
@@ -107,10 +105,10 @@ pub fn released(
         Some(failures) => format!("{verb} {} of {}. {failures}", ended.len(), count(report.len(), noun)),
     };
     if returned > 0 && !is_planned {
-        title.push_str(&format!(" {} back in service.", is_or_are(returned)));
+        title.push_str(&format!(" {} returned to service.", count(returned, "node")));
     }
     if held > 0 {
-        title.push_str(&format!(" {} still held.", is_or_are(held)));
+        title.push_str(&format!(" {} stayed out of service.", count(held, "node")));
     }
     let tone = match held {
         _ if failures.is_some() => Tone::Wrong,
@@ -123,7 +121,7 @@ pub fn released(
         (bulk_report::table(viewer.clock(), without_row))
         @if !rows.is_empty() {
             @let what = if is_planned { "Cancelled" } else { "Released" };
-            (table(viewer.clock(), &rows, is_planned, [what, "Now", "back in service", "still held by"]))
+            (table(viewer.clock(), &rows, is_planned, [what, "returned to service", "stayed out of service"]))
         }
     };
     render(viewer, filter, &Headline::new(tone, title), &content, true)
@@ -205,19 +203,19 @@ fn forecast(holds: usize, rows: &[Row<'_>]) -> String {
     }
 }
 
-/// Renders the table. The words are the titles of the last two columns, and the two results in the last one.
-fn table(clock: PageTime, rows: &[Row<'_>], is_planned: bool, [what, then, free, held]: [&str; 4]) -> Markup {
+/// Renders the table. The words are the title of the column with the holds, and the two results for a node.
+fn table(clock: PageTime, rows: &[Row<'_>], is_planned: bool, [what, free, held]: [&str; 3]) -> Markup {
     html! {
         section #chosen.card {
             table.stacked.release {
-                thead { tr { th { "Nodes" } th { (what) } @if !is_planned { th { (then) } } } }
+                thead { tr { th { "Nodes" } th { (what) } @if !is_planned { th { "Then" } } } }
                 tbody {
                     @for row in rows {
                         tr {
                             th scope="row" { (node_names(&row.nodes)) }
                             td data-label=(what) { @for entry in &row.released { (summary(clock, entry)) } }
                             @if !is_planned {
-                                td data-label=(then) {
+                                td data-label="Then" {
                                     @if row.staying.is_empty() { (badge(Tone::Fine, free)) } @else { (badge(Tone::Wait, held)) }
                                     @for entry in &row.staying { (summary(clock, entry)) }
                                 }
@@ -260,6 +258,8 @@ fn form(viewer: &Viewer, filter: &HoldFilter, selected: &[&NodeEntry], returning
         "Yes, end " (count(foreign.len(), if filter.planned { "window" } else { "hold" })) " that I did not add, by "
         @for (i, author) in authors.values().enumerate() { @if i > 0 { ", " } b { (author) } } "."
     };
+    let label = if questions.is_empty() { "Note for the history (optional)" } else { &questions.join(" ") };
+    let note = TextField { name: "note", label, is_optional: questions.is_empty(), ..TextField::default() };
     html! {
         section #release.card.grave[!questions.is_empty()] {
             form.row method="post" {
@@ -270,11 +270,7 @@ fn form(viewer: &Viewer, filter: &HoldFilter, selected: &[&NodeEntry], returning
                     @if number > 0 { p.whole { b { "This ends " (count(number, noun)) "." } " " (effect) } }
                 }
                 @if !foreign.is_empty() { (confirmation_box(&confirmation)) }
-                label #note.wide {
-                    @if questions.is_empty() { "Note for the history (optional)" } @else { (questions.join(" ")) }
-                    input name="note" value=(refused.map_or("", |form| form.get("note"))) autocomplete="off"
-                        required[!questions.is_empty()];
-                }
+                (note.render(refused))
                 (submit(action, "main", &button))
                 a.button href=(filter.url("")) { "Back" }
             }

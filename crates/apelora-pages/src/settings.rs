@@ -14,15 +14,15 @@ use crate::{documents, switch, targets};
 /// The changes that the user may make on the Settings page.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SettingsPermissions {
-    /// Enable protection.
+    /// Enable HA.
     pub enable: bool,
-    /// Disable protection.
+    /// Disable HA.
     pub disable: bool,
-    /// Add a target of messages.
+    /// Add a notification target.
     pub add_target: bool,
     /// Remove one.
     pub remove_target: bool,
-    /// Send it a test message.
+    /// Send it a test notification.
     pub test_target: bool,
 }
 

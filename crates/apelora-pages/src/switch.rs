@@ -1,9 +1,9 @@
-//! The card of the Settings page that enables and disables protection.
+//! The card of the Settings page that enables and disables HA.
 
 use apelora_api::Settings;
 use maud::{Markup, html};
 
-use crate::form::{FormAction, submit, text_field};
+use crate::form::{FormAction, folded_form, submit, text_field};
 use crate::layout::{Section, Viewer};
 use crate::member_state::{Tone, badge};
 use crate::settings::SettingsPermissions;
@@ -21,7 +21,7 @@ pub(crate) fn card(viewer: &Viewer, settings: &Settings, permissions: SettingsPe
                         (badge(Tone::Fine, "Enabled")) " If " a href=(Section::Servers.url()) { "a protected server" }
                         " fails, Apelora restarts its movable instances on other servers."
                     }
-                    Some(true) => { (badge(Tone::Wait, "Dry run")) " Nothing is powered off or restarted." }
+                    Some(true) => { (badge(Tone::Wait, "Disabled")) " Nothing is powered off or restarted." }
                     None => { (badge(Tone::Wrong, "Unknown")) " No leading worker has reported lately." }
                 }
             }
@@ -37,15 +37,13 @@ pub(crate) fn card(viewer: &Viewer, settings: &Settings, permissions: SettingsPe
 
 fn form(viewer: &Viewer, action: FormAction, text: &str, consequence: &str) -> Markup {
     let refused = viewer.refused_form(action, None);
-    html! {
-        details id=(action.as_str()) open[refused.is_some()] data-keep[refused.is_some()] {
-            summary { (text) "…" }
-            p { (consequence) }
-            form.row method="post" {
-                (viewer.page_id_field())
-                (text_field(refused, "reason", "Why?", ""))
-                (submit(action, "grave", text))
-            }
+    let content = html! {
+        p { (consequence) }
+        form.row method="post" {
+            (viewer.page_id_field())
+            (text_field(refused, "reason", "Why?", ""))
+            (submit(action, "grave", text))
         }
-    }
+    };
+    folded_form(action.as_str(), &format!("{text}…"), refused, &content)
 }

@@ -8,6 +8,17 @@ use maud::{Markup, html};
 use time::PrimitiveDateTime;
 use time::macros::format_description;
 
+use crate::form::{FieldError, Form, field_problem};
+
+/// Returns the time in the field `name`, or `None` if the field is empty.
+pub(crate) fn time_in(form: &Form, name: &str) -> Result<Option<PrimitiveDateTime>, FieldError> {
+    let invalid = || FieldError::new(name, "this is not a time. Write it like 2026-11-30T22:00");
+    Some(form.get(name))
+        .filter(|value| !value.is_empty())
+        .map(|value| parse(value).ok_or_else(invalid))
+        .transpose()
+}
+
 fn parse(value: &str) -> Option<PrimitiveDateTime> {
     parse_iso(value).filter(|_| value.contains('T'))
 }
@@ -17,8 +28,16 @@ pub(crate) fn with_zone(value: &str) -> String {
     parse(value).map_or_else(|| value.to_owned(), format_iso)
 }
 
-/// Renders a field. `value` is empty, an ISO 8601 time, or whatever the user sent instead.
-pub(crate) fn time_field(name: &str, label: &str, value: &str, is_required: bool) -> Markup {
+/// Renders a field. It has the `stored` ISO 8601 time, or whatever the user sent in a `refused` form.
+pub(crate) fn time_field(
+    refused: Option<&Form>,
+    name: &str,
+    label: &str,
+    stored: &str,
+    is_required: bool,
+) -> Markup {
+    let (value, problem) =
+        (refused.map_or(stored, |form| form.get(name)), field_problem(refused, name, label));
     let at = parse(value);
     let has_seconds = at.is_some_and(|at| at.second() != 0);
     let text = at.and_then(|at| {
@@ -28,16 +47,16 @@ pub(crate) fn time_field(name: &str, label: &str, value: &str, is_required: bool
             at.format(format_description!("[year]-[month]-[day]T[hour]:[minute]")).ok()
         }
     });
+    // A field for times would hide any other value.
+    let is_time = value.is_empty() || at.is_some();
     html! {
-        @if value.is_empty() || at.is_some() {
-            label.time {
-                (label) " (" span.zone { "UTC" } ")"
-                input type="datetime-local" name=(name) value=[text] data-at=[at.map(format_iso)]
-                    step=[has_seconds.then_some("1")] required[is_required];
-            }
-        } @else {
-            // A field for times would hide the value.
-            label.time { (label) " (UTC)" input type="text" name=(name) value=(value); }
+        label.time {
+            (label) " (" @if is_time { span.zone { "UTC" } } @else { "UTC" } ")"
+            input type=(if is_time { "datetime-local" } else { "text" }) name=(name)
+                value=[text.as_deref().or((!is_time).then_some(value))] data-at=[at.map(format_iso)]
+                step=[has_seconds.then_some("1")] required[is_required]
+                aria-invalid=[problem.as_ref().map(|_| "true")] autofocus[problem.is_some()];
+            (problem.unwrap_or_default())
         }
     }
 }
@@ -71,7 +90,7 @@ mod tests {
             ("", r#"type="datetime-local" name="until">"#),
             ("soon", r#"type="text" name="until" value="soon">"#),
         ] {
-            let field = time_field("until", "Until", value, false).into_string();
+            let field = time_field(None, "until", "Until", value, false).into_string();
             assert!(field.contains(shown), "{field}");
         }
     }

@@ -5,6 +5,7 @@
 
 use apelora_api::ShortRefusal;
 use apelora_maintenance::{Denial, RefusedRequest};
+use apelora_pages::FieldError;
 use http::{HeaderName, StatusCode};
 
 use crate::BadVersion;
@@ -61,6 +62,8 @@ pub(crate) struct Refusal {
     pub(crate) page_text: Option<String>,
     /// What a command prints instead, sent in a header.
     pub(crate) short: Option<Box<ShortRefusal>>,
+    /// The field of a page's form that has caused the error.
+    pub(crate) field: Option<Box<FieldError>>,
     /// The `Retry-After` header in seconds.
     pub(crate) retry_after: Option<u16>,
     /// Whether the response has [`GATE_HEADER`].
@@ -81,6 +84,7 @@ impl Refusal {
             text,
             page_text: None,
             short: None,
+            field: None,
             retry_after: None,
             is_by_gate: false,
             may_be_repeat: false,
@@ -101,7 +105,16 @@ impl ApiError {
 
     /// Creates an error that begins with a reason code or a field's name for programs. Pages omit that.
     pub(crate) fn coded(status: StatusCode, code: &str, text: &str) -> Self {
-        Self::reworded(status, format!("{code}: {text}"), text.to_owned())
+        let field = (status == StatusCode::BAD_REQUEST).then(|| FieldError::new(code, text));
+        Self::reworded(status, format!("{code}: {text}"), text.to_owned()).with_field(field)
+    }
+
+    /// Names the field of a page's form that has caused the error.
+    pub(crate) fn with_field(mut self, field: Option<FieldError>) -> Self {
+        if let Self::Resource(refusal) = &mut self {
+            refusal.field = field.map(Box::new);
+        }
+        self
     }
 
     /// Creates a 409 whose text begins with a reason code. Pages omit the code, and commands print it last.
@@ -226,6 +239,11 @@ impl ApiError {
         }
     }
 
+    /// Returns the field of a page's form that has caused the error.
+    pub(crate) fn field(&self) -> Option<&FieldError> {
+        if let Self::Resource(refusal) = self { refusal.field.as_deref() } else { None }
+    }
+
     /// Returns the HTTP status.
     pub(crate) fn status(&self) -> StatusCode {
         match self {
@@ -238,6 +256,12 @@ impl ApiError {
             Self::Version(_) | Self::NotAcceptable => StatusCode::NOT_ACCEPTABLE,
             Self::Reserved { .. } => StatusCode::CONFLICT,
         }
+    }
+}
+
+impl From<FieldError> for ApiError {
+    fn from(FieldError { field, problem }: FieldError) -> Self {
+        Self::coded(StatusCode::BAD_REQUEST, &field, &problem)
     }
 }
 
@@ -257,6 +281,8 @@ impl From<Denial> for ApiError {
             Denial::Duplicate { .. } => StatusCode::CONFLICT,
         };
         let may_be_repeat = matches!(denial, Denial::NoSuchEntry(_) | Denial::Duplicate { .. });
-        Self::Resource(Refusal { may_be_repeat, ..Refusal::new(status, denial.to_string()) })
+        let page_text = apelora_pages::denial_text(&denial);
+        Self::Resource(Refusal { page_text, may_be_repeat, ..Refusal::new(status, denial.to_string()) })
+            .with_field(apelora_pages::denial_field(&denial))
     }
 }

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
+use std::mem::replace;
 use std::sync::{Mutex, PoisonError};
 
-use apelora_maintenance::RefusedRequest;
+use apelora_maintenance::{RefusedRequest, Stamp};
 use time::{Duration, PrimitiveDateTime};
 use tracing::{error, warn};
 
@@ -18,9 +19,25 @@ const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_secs(60);
 /// How long a refusal waits for its row. The plugin and the gateway wait only 2 s for the refusal.
 const WRITE_WAIT: std::time::Duration = std::time::Duration::from_millis(500);
 
-/// For each kind of refusal: when its last row was written, and how many have followed since.
+/// The refusals of each kind that have no row yet.
 #[derive(Debug)]
-pub(crate) struct Repeats<K>(Mutex<HashMap<K, (PrimitiveDateTime, u64)>>);
+pub(crate) struct Repeats<K>(Mutex<HashMap<K, Pending>>);
+
+#[derive(Debug)]
+struct Pending {
+    /// When the last row was written.
+    written_at: PrimitiveDateTime,
+    /// How many refusals have followed since.
+    count: u64,
+    /// When the latest of them happened.
+    last_at: PrimitiveDateTime,
+}
+
+impl Pending {
+    const fn none(at: PrimitiveDateTime) -> Self {
+        Self { written_at: at, count: 0, last_at: at }
+    }
+}
 
 impl<K> Default for Repeats<K> {
     fn default() -> Self {
@@ -32,26 +49,23 @@ impl<K: Clone + Eq + Hash> Repeats<K> {
     /// Counts a refusal. If a row is due, returns the number of refusals that it stands for.
     pub(crate) fn count(&self, kind: &K, at: PrimitiveDateTime) -> Option<u64> {
         let mut kinds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some((written_at, repeats)) = kinds.get_mut(kind) else {
-            kinds.insert(kind.clone(), (at, 0));
+        let Some(pending) = kinds.get_mut(kind) else {
+            kinds.insert(kind.clone(), Pending::none(at));
             return Some(1);
         };
-        *repeats += 1;
-        if (at - *written_at).abs() < ROW_INTERVAL {
-            return None;
-        }
-        *written_at = at;
-        Some(std::mem::take(repeats))
+        (pending.count, pending.last_at) = (pending.count + 1, at);
+        ((at - pending.written_at).abs() >= ROW_INTERVAL).then(|| replace(pending, Pending::none(at)).count)
     }
 
-    /// Takes the repeats whose last row is at least `age` old. A kind without any is forgotten.
-    fn take_due(&self, at: PrimitiveDateTime, age: Duration) -> Vec<(K, u64)> {
+    /// Takes the repeats whose last row is at least `age` old, each with its count and the time of the latest.
+    /// A kind without any is forgotten.
+    fn take_due(&self, at: PrimitiveDateTime, age: Duration) -> Vec<(K, u64, PrimitiveDateTime)> {
         let mut due = Vec::new();
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|kind, (written_at, repeats)| {
-            let (is_young, is_repeated) = ((at - *written_at).abs() < age, *repeats > 0);
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|kind, pending| {
+            let (is_young, is_repeated) = ((at - pending.written_at).abs() < age, pending.count > 0);
             if !is_young && is_repeated {
-                due.push((kind.clone(), std::mem::take(repeats)));
-                *written_at = at;
+                let Pending { count, last_at, .. } = replace(pending, Pending::none(at));
+                due.push((kind.clone(), count, last_at));
             }
             is_young || is_repeated
         });
@@ -63,9 +77,10 @@ impl App {
     /// Audits `error` if a hold has caused it. Call this where an error reaches the caller.
     pub(crate) async fn audit_refusal(&self, error: &ApiError) {
         let ApiError::Resource(Refusal { trace: Some(request), .. }) = error else { return };
-        if let Some(count) = self.refusals().count(request, self.now()) {
+        let now = self.now();
+        if let Some(count) = self.refusals().count(request, now) {
             // The task goes on if the database is slow.
-            let write = tokio::spawn(self.write_refusals(vec![((**request).clone(), count)]));
+            let write = tokio::spawn(self.write_refusals(vec![((**request).clone(), count, now)]));
             let _ = tokio::time::timeout(WRITE_WAIT, write).await;
         }
     }
@@ -83,9 +98,13 @@ impl App {
         self.write_refusals(self.refusals().take_due(self.now(), Duration::ZERO)).await;
     }
 
-    fn write_refusals(&self, refusals: Vec<(RefusedRequest, u64)>) -> impl Future<Output = ()> + use<> {
+    fn write_refusals(
+        &self,
+        refusals: Vec<(RefusedRequest, u64, PrimitiveDateTime)>,
+    ) -> impl Future<Output = ()> + use<> {
+        let stamp = |at: PrimitiveDateTime| Stamp { at: at.truncate_to_second(), ..self.stamp() };
         let rows: Vec<_> =
-            refusals.into_iter().map(|(request, count)| request.audit_event(count, &self.stamp())).collect();
+            refusals.into_iter().map(|(request, count, at)| request.audit_event(count, &stamp(at))).collect();
         let store = self.store().clone();
         async move {
             for row in &rows {
@@ -123,9 +142,10 @@ mod tests {
     #[test]
     fn repeats_get_their_row_without_a_further_request_and_are_then_forgotten() {
         let log = Repeats::default();
-        assert_eq!([(); 3].map(|()| log.count(&"ben", AT)), [Some(1), None, None]);
+        let times = [0, 1, 2].map(|minute| AT + Duration::minutes(minute));
+        assert_eq!(times.map(|at| log.count(&"ben", at)), [Some(1), None, None]);
         assert_eq!(log.take_due(AT + Duration::minutes(59), ROW_INTERVAL), []);
-        assert_eq!(log.take_due(AT + Duration::HOUR, ROW_INTERVAL), [("ben", 2)]);
+        assert_eq!(log.take_due(AT + Duration::HOUR, ROW_INTERVAL), [("ben", 2, times[2])]);
         assert_eq!(log.take_due(AT + Duration::hours(2), ROW_INTERVAL), []);
         assert!(log.0.lock().unwrap().is_empty());
     }

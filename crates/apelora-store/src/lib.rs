@@ -82,4 +82,4 @@ pub use schema::active_version::own_version;
 pub use schema_marker::SchemaMarker;
 pub use status::{Contradictions, NodeSample, Retries, SchemaStatus, StoreHealth};
 pub use store::{Activity, Store};
-pub use table::audit::AUDIT_ACTIONS;
+pub use table::audit::{AUDIT_ACTIONS, SYSTEM_USERS};

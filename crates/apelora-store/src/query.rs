@@ -34,6 +34,8 @@ pub enum NodeFilter {
     Contains(NodeColumn, String),
     /// At least one of the given conditions holds. An empty list matches no node.
     Any(Vec<NodeFilter>),
+    /// Each of the given conditions holds. The list must not be empty.
+    All(Vec<NodeFilter>),
 }
 
 impl NodeFilter {

@@ -1,6 +1,6 @@
 """Forms in a real browser: they act once, and only on what the user has reviewed."""
 
-from browser import looks_good
+from browser import PHONE, looks_good
 from harness import Api, equal
 from pages import SHOTS, TYPED_1_1, Pages
 from playwright.sync_api import Page, expect
@@ -42,7 +42,7 @@ def live_updates() -> None:
         expect(page.locator("h1")).to_contain_text("Release 1 hold?")
         looks_good(page, SHOTS / "outdated")
         page.get_by_label("Note").press("Enter")
-        expect(page.locator("h1")).to_have_text("Released 1 hold. 1 node is still held.")
+        expect(page.locator("h1")).to_have_text("Released 1 hold. 1 node stayed out of service.")
         equal(reasons(api, "n1"), ["broken fan"], "the hold that was not reviewed")
 
         page.goto("/ui/nodes/n1")
@@ -78,9 +78,9 @@ def double_clicks() -> None:
                 hold(api, name, "row C")
             page.goto("/ui/holds/release?group=CHG-7")
             page.get_by_role("button", name="Release 40 holds").dblclick(delay=40)
-            expect(page.locator("h1")).to_have_text("Released 40 holds. 40 nodes are back in service.")
+            expect(page.locator("h1")).to_have_text("Released 40 holds. 40 nodes returned to service.")
             page.reload()
-            expect(page.locator("h1")).to_have_text("Released 40 holds. 40 nodes are back in service.")
+            expect(page.locator("h1")).to_have_text("Released 40 holds. 40 nodes returned to service.")
 
             page.goto("/ui/nodes/n1")
             page.get_by_text("Add a hold", exact=True).click()
@@ -115,12 +115,12 @@ def questions() -> None:
         api.must(204, "DELETE", "/v1/nodes/n2")
         expect(page.locator(".outdated")).to_be_visible()
         page.get_by_role("button", name="Add the hold").click()
-        expect(page.locator("h1")).to_have_text("1 of 3 nodes has the hold. 2 refused.")
+        expect(page.locator("h1")).to_have_text("1 of 3 nodes got the hold. 2 refused.")
         expect(page.locator("#report tbody th")).to_have_text(["n1", "n2", "n3"])
         looks_good(page, SHOTS / "added")
         page.get_by_label("Replace the reason").check()
         page.get_by_role("button", name="Add the hold").click()
-        expect(page.locator("h1")).to_have_text("1 node has the hold.")
+        expect(page.locator("h1")).to_have_text("1 node got the hold.")
         equal(reasons(api, "n1"), ["row D"], "the replaced hold")
 
         page.goto("/ui/nodes/n1")
@@ -143,8 +143,95 @@ def questions() -> None:
         equal(script_errors(page), [], "complaints")
 
 
+def notices() -> None:
+    """The notice of a success goes, and the text around a refused form follows the cluster."""
+    with Pages() as demo:
+        demo.wait_until_protected()
+        api, page = demo.api(), demo.open()
+        page.goto("/ui/settings")
+        page.get_by_text("Disable HA…").click()
+        page.get_by_label("Why?").fill("new rack")
+        page.get_by_role("button", name="Disable HA").click()
+        expect(page.locator("#notice")).to_have_text("You disabled HA.")
+        api.must(200, "POST", "/apelora/v1/enable", {})
+        expect(page.locator("#protection .state")).to_have_text("Enabled")
+        expect(page.locator("#notice")).to_be_hidden()
+
+        page.goto("/ui/servers/s4")
+        page.get_by_text("Begin work on s4").click()
+        reason = page.get_by_label("What work are you doing?")
+        reason.fill("--")
+        page.get_by_role("button", name="Begin").click()
+        expect(page.locator("#notice")).to_contain_text("Describe the work")
+        expect(page.locator("#work-safety")).to_contain_text("No other server is out of service")
+        reason.fill("new disk")
+        demo.play("break", "s1")
+        expect(page.locator("#work-safety")).to_contain_text("Warning")
+        expect(page.locator("#work-safety")).not_to_contain_text("No other server is out of service")
+        # This advice is outside the safety check, and only for a server that runs.
+        expect(page.locator("#begin-work")).to_contain_text("--evacuate")
+        demo.play("break", "s4")
+        expect(page.locator("#begin-work")).not_to_contain_text("--evacuate")
+        expect(reason).to_have_value("new disk")
+        expect(reason).to_be_focused()
+        equal(script_errors(page), [], "complaints")
+
+
+def targets() -> None:
+    """A target's form keeps its values, and names the field that is wrong."""
+    with Pages() as demo:
+        page = demo.open()
+        page.goto("/ui/settings")
+        page.get_by_text("Add a target").click()
+        form = page.locator("#add-email")
+        form.locator("summary").click()
+        form.get_by_label("Name").fill("Ops Team")
+        form.get_by_label("Recipients").fill("nobody")
+        invalid = "fields => fields.map(field => field.name)"
+        equal(form.locator("input:invalid").evaluate_all(invalid), ["address", "name"], "what the browser refuses")
+        form.get_by_label("Name").fill("ops-team_1")
+        form.get_by_label("Address", exact=True).fill("smtps://127.0.0.1:9")
+        form.get_by_role("button").click()
+        expect(page.locator("#notice")).to_contain_text("Check “Recipients”")
+        expect(form.get_by_label("Recipients")).to_be_focused()
+        with page.expect_response(lambda response: response.request.resource_type == "fetch"):
+            demo.hold("rack1-n2")
+        looks_good(page, SHOTS / "target-refused")
+        expect(form.get_by_label("Name")).to_have_value("ops-team_1")
+        equal(script_errors(page), [], "complaints")
+
+
+def lists() -> None:
+    """All nodes of a search are chosen with one box, and an export is a file."""
+    with Pages() as demo:
+        api, page = Api(demo.port, headers=TYPED_1_1), demo.open()
+        for name in create_nodes(api, 30):
+            hold(api, name, "row C")
+        page.goto("/ui/nodes?text=chg-7")
+        page.get_by_label("Select all").check()
+        page.get_by_label("n2", exact=True).uncheck()
+        expect(page.get_by_label("Select all")).to_have_js_property("indeterminate", True)
+        looks_good(page, SHOTS / "nodes-chosen", full=False)
+        page.set_viewport_size(PHONE)
+        button = page.get_by_role("button", name="Add a hold to the chosen")
+        for row in (page.locator("tbody tr").first, page.locator("tbody tr").last):
+            row.scroll_into_view_if_needed()
+            expect(button).to_be_in_viewport(ratio=1)
+        button.click()
+        expect(page.locator("h1")).to_have_text("Take 29 nodes out of service?")
+
+        page.goto("/ui/audit?reference=chg-7")
+        with page.expect_download() as download:
+            page.get_by_role("link", name="as JSON").click()
+        equal(download.value.suggested_filename, "audit.json", "the export")
+        equal(script_errors(page), [], "complaints")
+
+
 CASES = [
     ("forms during live updates", live_updates),
     ("double clicks and reloads", double_clicks),
     ("questions and reports of forms", questions),
+    ("notices and refused forms during live updates", notices),
+    ("the form of a notification target", targets),
+    ("choosing all nodes, and exports", lists),
 ]

@@ -59,7 +59,7 @@ async fn a_duplicate_and_other_refusals_are_not_tried_again() {
         let refusal = expect_refusal(server.client().add_entry("n1", &hold()).await);
         assert_eq!((refusal.status, refusal.message.as_str()), (status, text));
         let advice = if status == 404 { " `apelora node list`" } else { "" };
-assert_eq!(refusal.to_string(), format!("{text}{advice} (HTTP {status}) (request req-8d8d9a25)"));
+        assert_eq!(refusal.to_string(), format!("{text}{advice} (HTTP {status}) (request req-8d8d9a25)"));
         assert_eq!(server.requests().len(), 1, "{status} {text}");
     }
 }

@@ -130,3 +130,26 @@ fn a_bulk_change_is_one_of_the_latest_events() {
     assert_eq!(recent_events_url(&endless), None);
     assert_shows(&page(&endless), &["At least 3050 nodes"]);
 }
+
+fn page_with(row: AuditRow) -> String {
+    audit(&viewer(), &AuditTrail { audit: vec![row], next: None, warning: None }, &AuditFilter::default())
+}
+
+#[test]
+fn a_row_names_its_node_although_the_reason_contains_the_name() {
+    for reason in ["swap cable with n10", "swap cable with n1"] {
+        let entry = json!({"entry": {"type": "operator_hold", "reason": reason}});
+        assert_shows(&page_with(window_row(1, "asserted", "anna", &entry)), &["n1: <bdi>Hold added: swap"]);
+    }
+}
+
+#[test]
+fn a_row_has_one_name_for_its_user() {
+    let page = page_with(AuditRow {
+        action: "cluster.member.confirmed_off".to_owned(),
+        member: Some("noauth2".to_owned()),
+        summary: "noauth confirms that noauth2 is off.".to_owned(),
+        ..window_row(1, "", "noauth", &json!({}))
+    });
+    assert_shows(&page, &["<bdi>anonymous confirms that noauth2 is off.</bdi>", "<bdi>anonymous</bdi>"]);
+}

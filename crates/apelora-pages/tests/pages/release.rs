@@ -93,9 +93,9 @@ fn the_form_lists_what_was_shown_and_the_result_names_what_still_holds() {
     assert_shows(
         &page,
         &[
-            "<h1>Released 2 of 3 holds. 1 refused. 1 node is back in service. 1 node is still held.</h1>",
+            "<h1>Released 2 of 3 holds. 1 refused. 1 node returned to service. 1 node stayed out of service.</h1>",
             "<bdi>n9</bdi>",
-            "still held by",
+            ">stayed out of service<",
             "CASE-7",
         ],
     );

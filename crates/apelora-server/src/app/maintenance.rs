@@ -294,6 +294,7 @@ pub(super) fn plan_operation(
         let holds = current.entries.iter().chain(&current.planned).filter(is_blocker).collect();
         let short = ShortRefusal::blocked(lead, blockers, node);
         refuse(denial.to_string(), &ShortRefusal::obstacles(blockers, node), short, holds)
+            .with_field(apelora_pages::denial_field(&denial))
     })?;
     let Some(entry) = machine_accounts::find_forbidden(caller, operation, current, &plan) else {
         return Ok(plan);

@@ -130,7 +130,8 @@ fn search(args: &Args) -> Result<AuditSearch, ApiError> {
         direction: args.direction()?,
         limit: args.limit(PAGE_MAX)?,
     };
-    Ok(AuditSearch { query, entry_type: text("type")?, reference: text("reference")? })
+    let as_shown = args.bool("as_shown")?.unwrap_or_default();
+    Ok(AuditSearch { query, entry_type: text("type")?, reference: text("reference")?, as_shown })
 }
 
 /// Parses a time in ISO 8601. Without an offset it is UTC. A date means the start of that day.
@@ -154,6 +155,7 @@ fn time(args: &Args, name: &str) -> Result<Option<PrimitiveDateTime>, ApiError> 
         ("actor" = Option<String>, Query, description = "Only what the user with this id or name did"),
         ("type" = Option<String>, Query, description = "Only rows about maintenance entries of this type"),
         ("reference" = Option<String>, Query, description = "Only rows about holds with this reference"),
+        ("as_shown" = Option<String>, Query, description = "`true`: `reference` ignores the case of ASCII letters, and `actor` may be `Apelora` or `anonymous`, as on the web pages"),
         ("from" = Option<String>, Query, description = "Only rows of this time or later: ISO 8601, in UTC unless it says otherwise"),
         ("until" = Option<String>, Query, description = "Only rows before this time"),
         ("sort_dir" = Option<String>, Query, description = "`asc`: from the oldest row on, the default; `desc`: from the newest"),
@@ -180,6 +182,7 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Response, ApiError> {
         "actor",
         "type",
         "reference",
+        "as_shown",
         "from",
         "until",
         "sort_dir",

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use apelora_api::AuditRow;
+use apelora_api::{AuditRow, NOAUTH_USER};
 use apelora_fencing::MemberName;
 use apelora_maintenance::entry_types::{self, POWER_LOCK};
 use apelora_maintenance::json::{self, format_iso};
-use apelora_store::{AUDIT_ACTIONS, AuditQuery, AuditRecord, Direction};
+use apelora_store::{AUDIT_ACTIONS, AuditQuery, AuditRecord, Direction, SYSTEM_USERS};
 use serde_json::Value;
 
 use super::members::similar_name;
@@ -28,6 +28,8 @@ pub(super) struct AuditSearch {
     pub(super) query: AuditQuery,
     pub(super) entry_type: Option<String>,
     pub(super) reference: Option<String>,
+    /// Whether the user may be a display name, and the reference may have another letter case.
+    pub(super) as_shown: bool,
 }
 
 impl AuditSearch {
@@ -67,10 +69,13 @@ impl AuditSearch {
 
     /// Returns this search, and the same for each id that has the name in the filter.
     async fn for_each_namesake(&self, app: &App) -> Result<Vec<Self>, ApiError> {
-        let ids = match &self.query.user {
-            Some(name) => app.store().users_named(name).await.map_err(store_error)?,
-            None => Vec::new(),
-        };
+        let Some(name) = &self.query.user else { return Ok(vec![self.clone()]) };
+        let mut ids = app.store().users_named(name).await.map_err(store_error)?;
+        for (shown, users) in [("Apelora", SYSTEM_USERS), ("anonymous", &[NOAUTH_USER])] {
+            if self.as_shown && name.eq_ignore_ascii_case(shown) {
+                ids.extend(users.iter().map(ToString::to_string));
+            }
+        }
         let by_id = |id| Self { query: AuditQuery { user: Some(id), ..self.query.clone() }, ..self.clone() };
         Ok(ids.into_iter().map(by_id).chain([self.clone()]).collect())
     }
@@ -96,8 +101,11 @@ impl AuditSearch {
 
     fn matches_entry(&self, row: &AuditRow) -> bool {
         let wanted = [("type", &self.entry_type), ("reference", &self.reference)];
+        let is_same = |a: &str, b: &str| a == b || (self.as_shown && a.eq_ignore_ascii_case(b));
         let matches = |entry: &Value| {
-            wanted.iter().all(|(field, text)| text.is_none() || text.as_deref() == entry[*field].as_str())
+            let has =
+                |field: &str, text: &str| entry[field].as_str().is_some_and(|stored| is_same(stored, text));
+            wanted.iter().all(|(field, text)| text.as_deref().is_none_or(|text| has(field, text)))
         };
         wanted.iter().all(|(_, text)| text.is_none()) || row.entries().any(matches)
     }
@@ -118,7 +126,7 @@ impl AuditSearch {
         let search = |uuid| Self {
             query: AuditQuery { member: None, node_uuid: Some(uuid), ..self.query.clone() },
             entry_type: Some(POWER_LOCK.to_owned()),
-            reference: self.reference.clone(),
+            ..self.clone()
         };
         Ok(wanted.map(search).collect())
     }

@@ -324,7 +324,10 @@ pub(super) fn parse_reason(body: &Map<String, Value>) -> Result<String, ApiError
 fn conflict_error(member: &MemberName, incarnation: Incarnation, code: ReasonCode) -> ApiError {
     let (text, cause) = match code {
         ReasonCode::BackOnline => {
-            let seen = format!("Member {member} was seen Online again since incarnation {} was shown to you", incarnation.0);
+            let seen = format!(
+                "Member {member} was seen Online again since incarnation {} was shown to you",
+                incarnation.0
+            );
             (format!("{seen}. Check it again"), format!("{seen}; check it again:"))
         }
         other => (

@@ -1,7 +1,5 @@
 //! Adds holds from the pages, to one node or to many. None replaces another unless the user has agreed.
 
-use std::sync::Arc;
-
 use apelora_api::MaintainedNode;
 use apelora_maintenance::NodeFacts;
 use apelora_maintenance::entry_types::SCHEDULED_WINDOW;
@@ -67,17 +65,23 @@ async fn add_to_selected(page: &PageRequest, form: &Form) -> BatchResult {
     if form.action() != Some(FormAction::Add) || nodes.is_empty() {
         return Err(unknown_action());
     }
+    check_form(page, form)?;
     let mut batch = Batch::default();
     for node in &nodes {
         batch
             .attempt(apelora_pages::reviewed_node(form, node), None, add_unless_present(page, node, form))
             .await;
     }
-    Ok(Arc::new(batch))
+    batch.finish()
+}
+
+fn check_form(page: &PageRequest, form: &Form) -> Result<(), ApiError> {
+    Ok(apelora_pages::check_hold_form(form, form.get("type") == SCHEDULED_WINDOW, page.now())?)
 }
 
 /// Adds the hold of `form` to one node, which is given by name or UUID.
 pub(super) async fn add_to_node(page: &PageRequest, node: &str, form: &Form) -> Result<(), ApiError> {
+    check_form(page, form)?;
     match add_unless_present(page, node, form).await.map_err(|failure| failure.error)? {
         Outcome::Present => Err(ApiError::conflict("This hold already exists on the node.")),
         _ => Ok(()),
@@ -103,12 +107,11 @@ async fn add_unless_present(page: &PageRequest, node: &str, form: &Form) -> Resu
         _ => {}
     }
     if let Err(error) = page.add_hold(&node, &hold).await {
-        let text = error_text(&error);
-        let rival = entries.iter().find(|entry| text.contains(&entry.uuid));
+        let rival = entries.iter().find(|entry| error.text().is_some_and(|text| text.contains(&entry.uuid)));
         return Err(match rival.filter(|_| error.status() == StatusCode::CONFLICT && viewer.is_operator) {
             Some(rival) => Failure::because_of(
                 rival,
-                format!("{text}. For a hold of your own, enter another reference."),
+                format!("{} For a hold of your own, enter another reference.", error_text(&error)),
             ),
             None => Failure::of_change(error),
         });

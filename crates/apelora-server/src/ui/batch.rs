@@ -14,7 +14,7 @@ use super::submissions::Repeatable;
 use crate::error::{ApiError, Refusal};
 use crate::request_pipeline::with_own_deadline;
 
-/// The result of a form that changes many nodes. After an error, no node was tried.
+/// The result of a form that changes many nodes. After an error, no node was changed.
 pub(super) type BatchResult = Result<Arc<Batch>, ApiError>;
 
 impl Repeatable for BatchResult {
@@ -72,6 +72,8 @@ pub(super) struct Batch {
     pub(super) status: StatusCode,
     /// Whether the service has failed. Every further node would wait for the same failure.
     has_stopped: bool,
+    /// The latest error.
+    error: Option<ApiError>,
 }
 
 impl Batch {
@@ -94,9 +96,19 @@ impl Batch {
                 self.status = status;
             }
             hold = failure.hold.map(|hold| *hold).or(hold.take());
+            self.error = Some(failure.error);
             outcome
         });
         self.report.push(NodeReport { node, hold, outcome });
+    }
+
+    /// Returns the batch, or the error of a field for which every node was refused.
+    pub(super) fn finish(mut self) -> BatchResult {
+        let is_uniform = self.report.array_windows().all(|[a, b]| a.outcome == b.outcome);
+        self.error
+            .take()
+            .filter(|error| is_uniform && error.field().is_some())
+            .map_or_else(|| Ok(Arc::new(self)), Err)
     }
 }
 

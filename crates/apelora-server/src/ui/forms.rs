@@ -91,7 +91,7 @@ where
         }
         Err(error) => {
             page.notice = Some(FlashMessage::warning(error_text(&error)));
-            page.form = form;
+            page.form = form.with_error(error.field().cloned());
             Ok(with_own_deadline(render(page)).await?.with_status(error.status()))
         }
     }
@@ -103,6 +103,7 @@ pub(super) fn error_text(error: &ApiError) -> String {
         ApiError::Reserved { host, .. } => {
             format!("Another service ({host}) is changing this node. Nothing was changed. Please try again.")
         }
+        ApiError::Resource(Refusal { field: Some(field), .. }) => field.sentence(),
         ApiError::Resource(Refusal { page_text: Some(text), .. }) => text.clone(),
         _ => error.text().unwrap_or(error_advice(error.status())).to_owned(),
     }
@@ -213,6 +214,7 @@ async fn amend(page: &PageRequest, node: &str, form: &Form) -> FormResult {
         return Err(ApiError::forbidden("Only its author can change a hold."));
     }
     check_unchanged(form, before, "The hold")?;
+    apelora_pages::check_hold_form(form, before.is_planned(), page.now())?;
     let hold = apelora_pages::amended_hold(form, before);
     if apelora_pages::meets_other_window(&hold, before, &entries) {
         return Err(ApiError::conflict(
@@ -309,7 +311,7 @@ async fn start_work(page: &PageRequest, form: &Form, member_path: &str) -> FormR
                 // The leader may have crashed with this very server.
                 Err(error) if error.text().is_some_and(|text| text.starts_with(LockIfSafe::NOT_CHECKED)) => {
                     doubt = Some(FlashMessage::warning(format!(
-                        "{name} is locked, but do not begin: the leader has stopped reporting, so the other servers are not checked."
+                        "{name} was locked, but do not begin: the leader had stopped reporting, so the other servers were not checked."
                     )));
                 }
                 // The server itself may have failed seconds ago, and a lock is how its countdown is stopped.

@@ -28,7 +28,7 @@ const GONE: &str = "The hold has ended or changed since the preview, or its node
 impl PageRequest {
     /// Returns the entries that the user may see and that match `filter`, oldest first. The list may be
     /// truncated.
-    async fn holds(&self, filter: &EntryFilter) -> Result<NodeEntryPage, ApiError> {
+    pub(super) async fn holds(&self, filter: &EntryFilter) -> Result<NodeEntryPage, ApiError> {
         list_for_page(&self.pages.app, &self.request, filter, None, HOLDS_MAX).await
     }
 

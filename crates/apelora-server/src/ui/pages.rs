@@ -351,8 +351,8 @@ async fn capacity(page: PageRequest) -> Result<Success, ApiError> {
 }
 
 async fn nodes(page: PageRequest) -> Result<Success, ApiError> {
-    let filter = NodesQuery::parse(page.query());
-    let found = node_search::find(&page, &filter).await?;
+    let mut filter = NodesQuery::parse(page.query());
+    let found = node_search::find(&page, &mut filter).await?;
     let may_add = |node: &Node| page.may_add_hold(&node.uuid, node.owner.clone(), node.lessee.clone());
     let viewer = page.viewer().await;
     let planned = if viewer.sections.contains(&Section::Holds) {
@@ -396,7 +396,11 @@ async fn with_references(
 
 async fn audit(page: PageRequest) -> Result<Success, ApiError> {
     let filter = AuditFilter::parse(page.query());
-    match page.get(&filter.api_url()).await {
+    let trail = match filter.problem() {
+        Some(problem) => Err(ApiError::bad_request(problem)),
+        None => page.get(&filter.api_url()).await,
+    };
+    match trail {
         Ok(trail) => Ok(Success::html(apelora_pages::audit(&page.viewer().await, &trail, &filter))),
         Err(error) if error.status() == StatusCode::BAD_REQUEST => {
             let problem = error.text().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The handlers of the Settings page, with its forms for protection and for the targets of messages.
+//! The handlers of the Settings page, with its forms for HA and for the notification targets.
 
 use apelora_api::{Switch, Targets, TestedTarget};
 use apelora_pages::{FlashMessage, Form, FormAction, SettingsPermissions};
@@ -45,11 +45,9 @@ pub(super) async fn change(page: PageRequest) -> Result<Success, ApiError> {
 async fn apply(page: &PageRequest, form: &Form) -> FormResult {
     let target_url = format!("{TARGETS_URL}/{}", utf8_percent_encode(form.get("target"), NON_ALPHANUMERIC));
     match form.action() {
-        Some(FormAction::Enable) => set_switch(page, form, "/apelora/v1/enable").await,
-        Some(FormAction::Disable) => set_switch(page, form, "/apelora/v1/disable").await,
+        Some(action @ (FormAction::Enable | FormAction::Disable)) => set_switch(page, form, action).await,
         Some(FormAction::AddTarget) => {
-            let target =
-                apelora_pages::new_target(form).ok_or_else(|| ApiError::bad_request("Choose a kind."))?;
+            let target = apelora_pages::new_target(form)?;
             page.call(Method::POST, TARGETS_URL, Some(&json!(target))).await?;
             let text = "The target was added. Its address has no TLS, so anybody on the way can read it and the \
                  notifications.";
@@ -82,15 +80,15 @@ async fn check_target(page: &PageRequest, form: &Form) -> Result<(), ApiError> {
     target.map_or(Ok(()), |target| check_unchanged(form, target, "The target"))
 }
 
-/// Enables or disables protection, and warns of what does not follow at once.
-async fn set_switch(page: &PageRequest, form: &Form, path: &str) -> FormResult {
-    let answer = page.call(Method::POST, path, Some(&json!({ "reason": form.get("reason") }))).await?;
+/// Enables or disables HA, and warns of what does not follow at once.
+async fn set_switch(page: &PageRequest, form: &Form, action: FormAction) -> FormResult {
+    let path = format!("/apelora/v1/{}", action.as_str());
+    let answer = page.call(Method::POST, &path, Some(&json!({ "reason": form.reason()? }))).await?;
     let switch: Switch = page.parse_response(answer)?;
     let mut warnings: Vec<_> = switch.not_following.iter().map(|worker| worker.sentence.as_str()).collect();
     if switch.has_network_lease && !switch.enabled {
         warnings.push("Before you work on the network, wait until each server's page says that its network lease is released.");
     }
-    let state = if switch.enabled { "enabled" } else { "disabled" };
-    Ok((!warnings.is_empty())
-        .then(|| FlashMessage::warning(format!("HA is {state}. {}", warnings.join(" ")))))
+    let success = FlashMessage::success(action);
+    Ok((!warnings.is_empty()).then(|| FlashMessage::with_warning(Some(&success), &warnings.join(" "))))
 }

@@ -49,6 +49,7 @@ mod tokens;
 mod trail;
 mod typed;
 mod ui;
+mod ui_audit;
 mod ui_changes;
 mod ui_holds;
 mod ui_links;

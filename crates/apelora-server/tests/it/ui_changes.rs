@@ -130,7 +130,11 @@ async fn several_holds_are_released_after_a_look_at_what_stays() {
     let release = [("action", "release"), ("shown", field(&preview, "shown")), ("note", "CHG-1 is over")];
     assert_contains(
         &send(&lab, &path, &release).await.expect(200).body,
-        &["Released 2 holds. 1 node is back in service. 1 node is still held.", "still held by", "fan 2"],
+        &[
+            "Released 2 holds. 1 node returned to service. 1 node stayed out of service.",
+            ">stayed out of service<",
+            "fan 2",
+        ],
     );
     let left = lab.get("/apelora/v1/maintenance").await;
     assert_eq!(left["maintenance"].as_array().unwrap().len(), 1, "{left}");
@@ -168,11 +172,11 @@ async fn nodes_are_found_and_get_a_hold_together() {
     let refused = send(&lab, path, &add("fault")).await.expect(400);
     assert_contains(
         &refused.body,
-        &["0 of 2 nodes have the hold.", "is reserved", "value=\"CHG-1 &lt;b&gt;\""],
+        &["0 of 2 nodes got the hold.", "is reserved", "value=\"CHG-1 &lt;b&gt;\""],
     );
     for result in [">changed<", "It had this hold already."] {
         let added = send(&lab, path, &add("operator_hold")).await.expect(200);
-        assert_contains(&added.body, &["<h1>2 nodes have the hold.</h1>", ">n0001</a>", result]);
+        assert_contains(&added.body, &["<h1>2 nodes got the hold.</h1>", ">n0001</a>", result]);
     }
     assert_contains(&open(&lab, "/ui/nodes?maintenance=true").await, &["2 nodes found.", "CHG-1 &lt;b&gt;"]);
     assert_contains(&open(&lab, "/ui/holds/add").await, &["No node was chosen."]);

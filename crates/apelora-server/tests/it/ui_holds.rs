@@ -70,7 +70,7 @@ async fn a_change_of_a_thousand_nodes_is_released_as_it_was_shown() {
     let result = send(&lab, path, &release).await.expect(200);
     assert_contains(
         &result.body,
-        &["Released 1001 holds. 1000 nodes are back in service. 1 node is still held."],
+        &["Released 1001 holds. 1000 nodes returned to service. 1 node stayed out of service."],
     );
     assert_eq!(listed(&lab, "reference=CHG-1").await.len(), 1, "the late hold was never shown");
     // The page of the servers, which only a cluster has, lists the latest events.
@@ -87,11 +87,16 @@ async fn a_window_is_planned_moved_and_cancelled_on_the_page_of_its_node() {
         (
             "2099-01-02T22:00",
             "2099-01-02T21:00",
-            "is not after its from",
+            "Check “Until”: the end must be later than the start.",
             "name=\"until\" value=\"2099-01-02T21:00\"",
         ),
-        ("2099-01-02T22:00", "", "needs an until", "name=\"from\" value=\"2099-01-02T22:00\""),
-        ("", "Sunday", "is not a time", "name=\"until\" value=\"Sunday\""),
+        (
+            "2099-01-02T22:00",
+            "",
+            "Check “Until”: a window needs an end.",
+            "name=\"from\" value=\"2099-01-02T22:00\"",
+        ),
+        ("", "Sunday", "Check “Until”: this is not a time.", "name=\"until\" value=\"Sunday\""),
     ] {
         let refused = send(&lab, path, &window(from, until)).await.expect(400);
         let typed =
@@ -138,10 +143,7 @@ async fn a_window_on_several_nodes_is_planned_and_cancelled() {
     lab.node("n2").await;
     let added =
         send(&lab, "/ui/holds/add?node=n1&node=n2", &window("2099-01-02T22:00", "2099-01-03T02:00")).await;
-    assert_contains(
-        &added.expect(200).body,
-        &["<h1>2 nodes have the window.</h1>", "/ui/holds?planned=true"],
-    );
+    assert_contains(&added.expect(200).body, &["<h1>2 nodes got the window.</h1>", "/ui/holds?planned=true"]);
     assert_contains(&open(&lab, "/ui/holds?planned=true").await, &["2 planned windows on 2 nodes."]);
     let path = "/ui/holds/release?planned=true&all=true";
     let preview = open(&lab, path).await;
@@ -172,10 +174,16 @@ async fn a_legal_hold_shows_tenants_no_text_and_ends_with_a_note() {
     let refused = visit(&cloud, &admin, path, &release("--")).await.expect(403);
     assert_contains(
         &refused.body,
-        &["Nothing was changed.", ">refused<", "Who has lifted the legal hold", "value=\"--\""],
+        &[
+            "Nothing was changed.",
+            ">refused<",
+            "A legal hold ends only with a note",
+            "Who has lifted the legal hold",
+            "value=\"--\"",
+        ],
     );
     let result = visit(&cloud, &admin, path, &release("secret ruling")).await.expect(200);
-    assert_contains(&result.body, &["Released 1 hold. 1 node is back in service."]);
+    assert_contains(&result.body, &["Released 1 hold. 1 node returned to service."]);
     let history = visit(&cloud, &tenant, "/ui/nodes/n1", &[]).await.expect(200).body;
     assert!(!history.contains("secret"), "{history}");
 }
@@ -192,7 +200,7 @@ async fn the_hold_of_somebody_else_is_not_taken_for_ones_own() {
     let add = [("action", "add"), ("type", "operator_hold"), ("reason", "row C")];
     visit(&cloud, &anna, "/ui/nodes/n1", &add).await.expect(303);
     let refused = visit(&cloud, &ben, "/ui/holds/add?node=n1&node=n2", &add).await.expect(409);
-    assert_contains(&refused.body, &["1 of 2 nodes has the hold. 1 refused."]);
+    assert_contains(&refused.body, &["1 of 2 nodes got the hold. 1 refused."]);
 }
 
 #[tokio::test]
@@ -238,4 +246,44 @@ async fn the_audit_page_finds_a_reference_and_suggests_an_action() {
             "name=\"node\" value=\"n1\"",
         ],
     );
+}
+
+#[tokio::test]
+async fn a_refused_hold_names_its_field_by_its_label_and_quotes_no_time() {
+    let lab = Lab::sqlite().await;
+    lab.node("n1").await;
+    lab.node("n2").await;
+    let with = |field| [&[field], &window("2099-01-02T22:00", "2099-01-03T02:00")[..]].concat();
+    for path in ["/ui/nodes/n1", "/ui/holds/add?node=n1&node=n2"] {
+        for (field, notice) in [
+            (("until", "2099-01-02T21:00"), "“Until”: the end must be later than the start."),
+            (
+                ("from", "2025-01-02T22:00"),
+                "“From, for a window”: the start has passed, so the node would leave",
+            ),
+            (("type", "operator_hold"), "“From, for a window”: only a scheduled window has a start."),
+            (("reason", "   "), "“Reason”: enter a reason"),
+            (("reference", "CHG\u{200b}1"), "“Reference”: the reference has an invisible character."),
+        ] {
+            let page = send(&lab, path, &with(field)).await.expect(400).body;
+            assert_contains(&page, &[&format!("data-keep><p>Check {notice}")]);
+            assert_eq!(page.matches("aria-invalid=\"true\" autofocus").count(), 1, "{page}");
+        }
+    }
+    assert!(listed(&lab, "").await.is_empty() && listed(&lab, "planned=true").await.is_empty());
+
+    send(&lab, "/ui/nodes/n1", &with(("reason", "row C"))).await.expect(303);
+    let planned = listed(&lab, "planned=true").await;
+    for (field, label) in [
+        (("reason", " "), "“New reason”"),
+        (("from", "2025-01-02T22:00"), "“New start”"),
+        (("until", "2099-01-01T00:00"), "“New end”"),
+    ] {
+        let amend =
+            [vec![("action", "amend"), ("hold", planned[0]["uuid"].as_str().unwrap())], with(field)].concat();
+        assert_contains(&send(&lab, "/ui/nodes/n1", &amend).await.expect(400).body, &[label]);
+    }
+    assert_eq!(listed(&lab, "planned=true").await, planned);
+    // The clock of the test began at that time.
+    send(&lab, "/ui/nodes/n2", &with(("from", "2026-07-01T09:00"))).await.expect(303);
 }

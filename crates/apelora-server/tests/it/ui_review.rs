@@ -118,7 +118,10 @@ async fn a_release_leaves_holds_that_were_added_or_amended_since_the_preview() {
     lab.call("DELETE", "/v1/nodes/n3", None).await.expect(204);
 
     let result = send(&lab, path, &release_form(&preview)).await.expect(409).body;
-    assert_contains(&result, &["Released 1 of 3 holds. 2 refused. 1 node is still held.", "until Friday"]);
+    assert_contains(
+        &result,
+        &["Released 1 of 3 holds. 2 refused. 1 node stayed out of service.", "until Friday"],
+    );
     assert_reported(&result, "n2", "refused");
     assert_reported(&result, "n3", "refused");
     assert_eq!(reasons(&lab, "").await, ["until Friday", "broken"]);
@@ -199,7 +202,7 @@ async fn a_form_that_is_sent_twice_acts_once_and_has_one_result() {
     for answer in [first, second, send(&lab, path, &release).await] {
         assert_contains(
             &answer.expect(200).body,
-            &["<h1>Released 20 holds. 20 nodes are back in service.</h1>"],
+            &["<h1>Released 20 holds. 20 nodes returned to service.</h1>"],
         );
     }
 
@@ -307,7 +310,7 @@ async fn another_users_hold_ends_only_with_a_confirmation() {
             visit(&cloud, &anna, NODE, &add).await.expect(303);
             assert_contains(
                 &visit(&cloud, &ben, NODE, &add).await.expect(409).body,
-                &["enter another reference"],
+                &["already exists on the node. For a hold of your own, enter another reference."],
             );
             assert!(!visit(&cloud, &anna, path, &[]).await.body.contains("name=\"confirmed\""));
             let page = visit(&cloud, &ben, path, &[]).await.body;
@@ -337,7 +340,7 @@ async fn a_hold_for_many_nodes_is_reported_node_by_node() {
     let result = send(&lab, &url, &form).await.expect(404).body;
     assert_contains(
         &result,
-        &["1 of 5 nodes has the hold. 2 refused, 1 unknown, 1 not tried.", "n3, n4 and n5"],
+        &["1 of 5 nodes got the hold. 2 refused, 1 unknown, 1 not tried.", "n3, n4 and n5"],
     );
     for (node, outcome) in
         [("n1", "changed"), ("n2", "refused"), ("n3", "refused"), ("n4", "unknown"), ("n5", "not tried")]
@@ -355,7 +358,7 @@ async fn a_release_that_fails_midway_is_reported_node_by_node() {
     let result = send(&lab, path, &release_form(&preview)).await.expect(500).body;
     assert_contains(
         &result,
-        &["Released 1 of 3 holds. 1 unknown, 1 not tried. 1 node is back in service.", ">n1</a>"],
+        &["Released 1 of 3 holds. 1 unknown, 1 not tried. 1 node returned to service.", ">n1</a>"],
     );
     assert_reported(&result, "n2", "unknown");
     assert_reported(&result, "n3", "not tried");

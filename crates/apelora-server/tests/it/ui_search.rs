@@ -5,7 +5,11 @@ use serde_json::json;
 use crate::client;
 use crate::cloud::{Cloud, project};
 use crate::lab::Lab;
-use crate::ui_changes::{assert_contains, encoded, open};
+use crate::ui_changes::{assert_contains, encoded, open, send};
+use crate::ui_holds::{visit, window};
+
+const LEGAL_HOLD: [(&str, &str); 4] =
+    [("action", "add"), ("type", "legal_hold"), ("reason", "audit"), ("reference", "CASE-7")];
 
 /// Starts a server with the nodes `n00001` to `n21000`.
 async fn fleet() -> Lab {
@@ -69,6 +73,10 @@ on_every_engine!(
         });
         lab.call("POST", "/v1/nodes", Some(child)).await.expect(201);
         lab.entry("child", "operator_hold", "fan two").await;
+        lab.entry("child", "hardware_failure", "disk").await;
+        for hold in [&window("2099-01-02T22:00", "2099-01-03T02:00")[..], &LEGAL_HOLD] {
+            send(&lab, "/ui/nodes/child", hold).await.expect(303);
+        }
         lab.sql("UPDATE nodes SET owner = 'p-own', lessee = 'p-rent', provision_state = 'active' WHERE name = 'child'").await;
         for text in [
             "CHILD",
@@ -81,6 +89,10 @@ on_every_engine!(
             "grösse",
             "сТОЙКА",
             "%",
+            "Hardware failure",
+            "hardware failure: disk",
+            "chg-1",
+            "case-7",
         ] {
             let page = search(&lab, text).await;
             assert!(
@@ -88,7 +100,8 @@ on_every_engine!(
                 "{engine}, {text}: {page}"
             );
         }
-        for text in ["c_ild", "grosse", "a\0"] {
+        assert_contains(&search(&lab, "case").await, &["<b><bdi>CASE-7</bdi></b>"]);
+        for text in ["c_ild", "grosse", "a\0", "power lock", "hardware failure: fan"] {
             assert!(search(&lab, text).await.contains("No node matches."), "{engine}, {text}");
         }
     }
@@ -104,6 +117,10 @@ async fn a_tenant_finds_only_its_own_nodes() {
     let page =
         client::send(cloud.lab.address, "GET", "/ui/nodes?text=rack", &headers, None).await.expect(200);
     assert_contains(&page.body, &["1 node found.", ">rack-own</a>"]);
+    visit(&cloud, &admin, "/ui/nodes/rack-own", &LEGAL_HOLD).await.expect(303);
+    for (token, headline) in [(&admin, "1 node found."), (&tenant, "No node matches.")] {
+        assert_contains(&visit(&cloud, token, "/ui/nodes?text=CASE-7", &[]).await.body, &[headline]);
+    }
 }
 
 #[tokio::test]
@@ -117,6 +134,7 @@ async fn the_newest_of_many_holds_is_found_and_keeps_its_node_out_of_service() {
     .await;
     lab.entry("n00001", "hardware_failure", "fan two").await;
     assert_contains(&open(&lab, "/ui/holds").await, &["At least 20000 nodes", "only the oldest 20000."]);
+    assert_contains(&search(&lab, "n").await, &["The first 100 nodes."]);
     assert_contains(&open(&lab, "/ui/holds?text=fan").await, &["1 hold on 1 node matches."]);
     let preview = open(&lab, "/ui/holds/release?reference=n00001&all=true").await;
     assert_contains(&preview, &["Release 1 hold? Its node stays out of service."]);

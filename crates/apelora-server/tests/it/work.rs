@@ -155,6 +155,6 @@ async fn page_locks_with_a_warning_if_the_leader_stops_during_the_check() {
     let begin = [("action", "start-work"), ("reason", "crashed")];
     let (conditional, page) = tokio::join!(lock_if_safe(&lab, "s2"), send(&lab, "/ui/servers/s1", &begin));
     assert!(conditional.expect(409).fault().starts_with("not_checked: "));
-    assert!(page.body.contains("s1 is locked, but do not begin"), "{}", page.body);
+    assert!(page.body.contains("s1 was locked, but do not begin"), "{}", page.body);
     assert_eq!(locks(&lab).await.len(), 1);
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use apelora_fencing::write::RecordOutcome;
-use apelora_maintenance::{AuditEvent, Authority, MaintenanceAction, Scope, json};
+use apelora_maintenance::{AuditEvent, Authority, CONDUCTOR, MaintenanceAction, Scope, json};
 use sea_query::{Expr, ExprTrait, Query, SelectStatement};
 use time::PrimitiveDateTime;
 use uuid::Uuid;
@@ -66,6 +66,18 @@ pub const AUDIT_ACTIONS: &[&str] = &[
     "notify.target.added",
     "notify.target.removed",
     "notify.target.tested",
+];
+
+/// Every user as which Apelora itself acts in the audit trail.
+pub const SYSTEM_USERS: &[&str] = &[
+    CONDUCTOR,
+    "system:agent",
+    "system:recovery",
+    "system:restore",
+    "system:server",
+    "system:shutdown",
+    "system:upgrade",
+    "system:worker",
 ];
 
 const COLUMNS: [(&str, CellKind); 16] = [
@@ -162,6 +174,10 @@ pub(crate) async fn insert_rows(conn: &mut Conn, rows: Vec<NewAuditRow>) -> Resu
         let mut insert = Query::insert();
         insert.into_table(TABLE).columns(COLUMNS.map(|(name, _)| name).into_iter().skip(1));
         for row in rows.by_ref().take(CHUNK_SIZE) {
+            debug_assert!(
+                !row.user.starts_with("system:") || SYSTEM_USERS.contains(&&*row.user),
+                "add it to SYSTEM_USERS"
+            );
             insert.values([
                 row.uuid.to_string().into(),
                 row.at.into(),

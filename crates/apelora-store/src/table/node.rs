@@ -299,6 +299,9 @@ fn condition(engine: Engine, absent: AbsentColumns, filter: &NodeFilter) -> Cond
         }
         NodeFilter::Contains(column, substring) => Cond::all().add(engine.contains(column.name(), substring)),
         NodeFilter::Any(filters) if filters.is_empty() => Cond::all().add(always_false()),
+        NodeFilter::All(filters) => {
+            filters.iter().fold(Cond::all(), |all, filter| all.add(condition(engine, absent, filter)))
+        }
         NodeFilter::Any(filters) => {
             filters.iter().fold(Cond::any(), |any, filter| any.add(condition(engine, absent, filter)))
         }

@@ -511,7 +511,8 @@ fn names_of_every_kind_are_asked_for_as_they_are() {
         assert_eq!(refused.code, 1, "{refused:?}");
         let error = refused.err.replacen("\n  apelora member list\n", " ", 1);
         assert!(!error.trim_end().chars().any(char::is_control), "{refused:?}");
-    } for name in ["", ".", ".."] {
+    }
+    for name in ["", ".", ".."] {
         assert_eq!(fixture.server.run(&["member", "show", name]).code, 2, "{name:?}");
     }
 }
