@@ -308,7 +308,7 @@ def exchanged(site):
     site.bmcs.exchange('m1', 'm3')
     site.worker()
     site.knows()
-    site.wait_for('state', 'm3: online: it could not be powered off, because its BMC belongs to another server', 60)
+    site.wait_for('state', 'm3: online: if it fails, it cannot be powered off, because its BMC belongs to another server', 60)
     site.broken()
     site.cluster.script('cut', 'm3', 'all')
     site.wait_for('refused', 'm3', LONG)

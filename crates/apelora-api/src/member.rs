@@ -158,9 +158,6 @@ pub struct Condition {
     #[serde(rename = "shown_state", default)]
     #[schema(value_type = String)]
     pub state: ServerState,
-    /// Whether the member is fenced, and its instances are being restarted. Absent otherwise.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub failing_over: bool,
     /// Whether the condition lasts until an operator does something.
     pub needs_person: bool,
     /// Whether Apelora will power the member off, or bar it, automatically.
@@ -182,7 +179,6 @@ impl Condition {
         Self {
             code: condition.code().to_owned(),
             state: condition.state(),
-            failing_over: condition.is_failing_over(),
             needs_person: condition.needs_person,
             will_be_switched_off: condition.will_be_fenced(),
             may_be_booting: condition.may_be_booting,
@@ -195,6 +191,11 @@ impl Condition {
     /// Whether it does not answer, and is neither locked nor fenced. A host that stands by may read this from another version.
     pub fn is_silent(&self) -> bool {
         self.code == FindingCode::Silent
+    }
+
+    /// Whether it is fenced, and its instances are being restarted.
+    pub fn is_failing_over(&self) -> bool {
+        self.code == FindingCode::RestartingElsewhere
     }
 
     /// Why the member is not proven off, if it has been silent for too long.

@@ -168,9 +168,6 @@ pub struct ServerStatus {
     #[serde(rename = "shown_state")]
     #[schema(value_type = String)]
     pub state: ServerState,
-    /// Whether it is fenced, and its instances are being restarted. Absent otherwise.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub failing_over: bool,
     /// That state and its cause, in one sentence.
     pub sentence: String,
     /// Whether its movable instances would run again automatically if it alone failed now.
@@ -214,6 +211,11 @@ pub struct ServerStatus {
 }
 
 impl ServerStatus {
+    /// Whether it is fenced, and its instances are being restarted.
+    pub fn is_failing_over(&self) -> bool {
+        self.code == crate::FindingCode::RestartingElsewhere
+    }
+
     /// The instances that its protection does not cover.
     pub fn exceptions(&self) -> Vec<&str> {
         self.immovable.iter().chain(&self.left_stopped).map(String::as_str).collect()

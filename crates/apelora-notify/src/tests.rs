@@ -48,7 +48,6 @@ fn status(s3: &str, findings: &[Finding], down: &[&str]) -> Status {
         name: name.to_owned(),
         code: if name == "s3" { s3 } else { "healthy" }.to_owned(),
         state: if name == "s3" { state } else { ServerState::Online },
-        failing_over: name == "s3" && s3 == "restarting_elsewhere",
         sentence: String::new(),
         protected: findings.is_empty(),
         why_unprotected: None,
@@ -629,8 +628,13 @@ fn a_message_names_the_next_command_once() {
         sentence: sentence.to_owned(),
         ..finding(code, Level::AtRisk, true, &["s3"])
     };
+    let command = Some("apelora bmc check".to_owned());
+    let advice = apelora_api::Advice { text: "Run:".to_owned(), command, runbook: None };
     let findings = [
-        with_command("a", "apelora bmc check", "Run `apelora bmc check`."),
+        Finding {
+            advice: Some(advice),
+            ..with_command("a", "apelora bmc check", "Run `apelora bmc check`.")
+        },
         with_command("b", "apelora x", "B."),
     ];
     let mut rig = Rig::new();

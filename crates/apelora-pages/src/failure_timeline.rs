@@ -258,7 +258,7 @@ fn restart_step(clock: Stopwatch<'_>, detail: &MemberDetail) -> FailureStep {
     let will_move = |instance| has_plan(instance, PlanKind::Restart) || has_plan(instance, PlanKind::Move);
     let can_move = detail.instances.iter().any(will_move);
     // The first restart is recorded a few seconds after the server is proven off.
-    let is_expected = detail.member.condition.failing_over || can_move;
+    let is_expected = detail.member.condition.is_failing_over() || can_move;
     let needs_person = detail.member.condition.needs_person;
     match (done, total) {
         // A person may be needed only for the instances that cannot move.

@@ -236,8 +236,10 @@ fn confirmation_form(viewer: &Viewer, member: &Member) -> Markup {
             (viewer.page_id_field())
             (text_field(refused, "member", "Type the name of the server", name))
             (text_field(refused, "reason", "How do you know that it is off?", "both power cables pulled, rack 4"))
-            @if let Some(power) = power {
-                p { (badge(Tone::Wrong, "Its BMC reads On")) span.quiet { " " (viewer.clock().age_secs(power.age_secs)) " ago" } }
+            div #bmc-reading data-live {
+                @if let Some(power) = power {
+                    p { (badge(Tone::Wrong, "Its BMC reads On")) span.quiet { " " (viewer.clock().age_secs(power.age_secs)) " ago" } }
+                }
             }
             @if power.is_some() || refused.is_some() {
                 label.tick {

@@ -7,7 +7,7 @@ use apelora_status::text::ReasonText as _;
 use maud::{Markup, html};
 
 use crate::guards;
-use crate::member_state::explanation;
+use crate::member_state::{explanation, is_alive};
 use crate::text::prose;
 use crate::time_format::PageTime;
 
@@ -22,7 +22,7 @@ pub(crate) fn card(clock: PageTime, detail: &MemberDetail) -> Markup {
                 p { "The safety checks need a recent member list, and this page has none." }
             } @else if let Some(obvious) = expected_refusals(member) {
                 h2 { "Power-off" }
-                p { (prose(&explanation(member))) }
+                p { @if is_alive(member) && !member.condition.will_be_switched_off && !member.is_shown_fenced() { "It is online, so it is not fenced." } @else { (prose(&explanation(member))) } }
                 (guards::list(&detail.guards, obvious))
             } @else if let Some(reason) = bmc_failure {
                 h2 { "Why it is not fenced" }

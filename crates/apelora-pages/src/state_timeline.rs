@@ -19,10 +19,10 @@ const MIN_WIDTH: f64 = 1.0 / 360.0;
 
 /// The spans to choose from: the length in minutes, its name, and the labels of the axis before `now`.
 const SPANS: [TimelineSpan; 4] = [
-    TimelineSpan { minutes: 12, name: "12 minutes", axis: ["12 min ago", "9 min", "6 min", "3 min"] },
-    TimelineSpan { minutes: 60, name: "hour", axis: ["1 h ago", "45 min", "30 min", "15 min"] },
-    TimelineSpan { minutes: 480, name: "8 hours", axis: ["8 h ago", "6 h", "4 h", "2 h"] },
-    TimelineSpan { minutes: 1_440, name: "24 hours", axis: ["24 h ago", "18 h", "12 h", "6 h"] },
+    TimelineSpan { minutes: 12, name: "12 minutes", axis: ["12 min", "9 min", "6 min", "3 min"] },
+    TimelineSpan { minutes: 60, name: "hour", axis: ["1 h", "45 min", "30 min", "15 min"] },
+    TimelineSpan { minutes: 480, name: "8 hours", axis: ["8 h", "6 h", "4 h", "2 h"] },
+    TimelineSpan { minutes: 1_440, name: "24 hours", axis: ["24 h", "18 h", "12 h", "6 h"] },
 ];
 
 /// How far back the timeline reaches.
@@ -115,7 +115,7 @@ pub(crate) fn card(leader: &Leader, states: &[PastState], span: Option<TimelineS
                     nav aria-label="Time span" {
                         @for choice in SPANS {
                             a href={ "?minutes=" (choice.minutes) "#lanes" } aria-current=[(choice == span).then_some("true")] {
-                                (choice.axis[0].trim_end_matches(" ago"))
+                                (choice.axis[0])
                             }
                         }
                     }
@@ -127,7 +127,7 @@ pub(crate) fn card(leader: &Leader, states: &[PastState], span: Option<TimelineS
                             (lane(name, segments, span.secs()))
                         }
                         span.axis {
-                            @for label in span.axis { span { (label) } }
+                            @for (i, label) in span.axis.iter().enumerate() { span { (label) @if i == 0 { " ago" } } }
                             span { "now" }
                         }
                     }

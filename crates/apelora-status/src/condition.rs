@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus, SignOfLife};
 use apelora_fencing::obstacle::Obstacle;
+use apelora_fencing::wait::Wait;
 use apelora_fencing::{ProofKind, ReasonCode, Way};
 use serde::{Deserialize, Serialize};
 
@@ -57,7 +58,7 @@ pub enum Cause {
     /// It is offline, and the leader leaves it alone because of a power lock.
     Locked,
     /// It is not back from a cluster outage, and the readings that speak against a power-off may date from that.
-    Late,
+    Late(ReasonCode),
     /// It is fenced when its grace period ends.
     Countdown {
         /// The rest of the grace period.
@@ -267,11 +268,14 @@ impl Condition {
             _ if later.lock.is_some() && matches!(state, Offline | NotFenced | Booting) => {
                 self.cause = Cause::Locked;
                 self.may_be_booting |= later.lock != Some(Lock::Work);
+                self.remarks.retain(|remark| *remark == Remark::DoubleRun);
+                let is_overdue = self.since.is_some_and(|since| Wait::PlannedBoot.is_over(since));
+                self.needs_person &= is_overdue || !self.remarks.is_empty();
             }
-            Cause::Blocked(Blocker { reason: ViewDisagrees | BmcUnreachable | Tls, .. })
+            Cause::Blocked(Blocker { reason: reason @ (ViewDisagrees | BmcUnreachable | Tls), .. })
                 if later.is_after_gap && state == Offline && !self.needs_person =>
             {
-                self.cause = Cause::Late;
+                self.cause = Cause::Late(*reason);
             }
             Cause::Fenced(fenced) if fenced.proof.rules().is_persons_word => {
                 fenced.confirmed_by = later.confirmed_by.map(str::to_owned);
@@ -292,7 +296,7 @@ impl Condition {
             C::Unreachable(_) => S::Unreachable,
             C::Locked if self.lock.is_some() => S::OfflineLocked,
             C::Locked
-            | C::Late
+            | C::Late(_)
             | C::Countdown { .. }
             | C::AwaitsAgents
             | C::Delayed { .. }
@@ -331,6 +335,7 @@ impl Condition {
     pub const fn reason_code(&self) -> Option<ReasonCode> {
         Some(match &self.cause {
             Cause::Unprotected(reason)
+            | Cause::Late(reason)
             | Cause::Delayed { reason, .. }
             | Cause::Blocked(Blocker { reason, .. }) => *reason,
             Cause::Unreachable(_) => ReasonCode::NotOffline,

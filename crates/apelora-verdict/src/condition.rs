@@ -1,5 +1,7 @@
 //! Determines a member's one condition from the status document and the rows that were stored after it.
 
+use std::time::Duration;
+
 use apelora_fencing::ids::MemberName;
 use apelora_fencing::stored_rows::MemberRow;
 use apelora_status::condition::{Amendment, Cause, Condition, Failover, Fenced, Lock, ServerState};
@@ -11,14 +13,22 @@ use crate::Snapshot;
 impl Snapshot {
     /// Returns the member's condition, which every page, command and notification shows.
     pub fn condition(&self, name: &MemberName) -> Condition {
-        let row = self.member_row(name).filter(|row| row.is_locked());
         let lease = self.verdict(name).and_then(|status| status.network_lease.as_ref());
         self.reported_condition(name).amend(&Amendment {
-            lock: row.map(|row| row.sole_shutdown_lock().map_or(Lock::Work, Lock::Shutdown)),
+            lock: self.lock(name),
             is_isolated: lease.is_some_and(NetworkLeaseStatus::is_closed) && self.is_current(),
             is_after_gap: self.is_after_gap(),
             confirmed_by: self.confirmed_by(name),
         })
+    }
+
+    /// The member's stored power lock. A shutdown lock that the leader has read and ignores has expired.
+    fn lock(&self, name: &MemberName) -> Option<Lock> {
+        let row = self.member_row(name).filter(|row| row.is_locked())?;
+        let Some(age) = row.sole_shutdown_lock() else { return Some(Lock::Work) };
+        let is_ignored = self.verdict(name).is_some_and(|status| status.condition.lock.is_none());
+        let was_read = self.list_age().is_some_and(|list_age| age > list_age + Duration::from_secs(1));
+        (!(is_ignored && was_read)).then_some(Lock::Shutdown(age))
     }
 
     /// Words the member's condition for the API.

@@ -124,7 +124,8 @@ impl<'a> Facts<'a> {
     /// Returns a text that changes with every fact outside the leader's status document, and every ten seconds.
     pub fn fingerprint(&self) -> String {
         let servers = self.servers.iter().map(|server| Server { status: None, ..server.clone() }).collect();
-        format!("{:?}", Self { servers, now: self.now / 10, ..self.clone() })
+        let shared = self.shared.map(crate::hosts::with_coarse_ages);
+        format!("{:?}", Facts { servers, shared: shared.as_ref(), now: self.now / 10, ..self.clone() })
     }
 
     /// Returns the servers that belong to the cluster.

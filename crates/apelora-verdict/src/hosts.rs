@@ -16,6 +16,14 @@ use crate::text::Names;
 /// How long the hosts may take to use a new version, and to report that.
 const SPREADING_TIME: Duration = Duration::from_secs(20);
 
+/// Returns `shared` with ages that change only when they pass a limit of this module.
+pub(crate) fn with_coarse_ages(shared: &Shared) -> Shared {
+    let coarse = |age: Duration, limits: &[Duration]| limits.iter().filter(|limit| age > **limit).sum();
+    let mut shared = Shared { age: coarse(shared.age, &[SPREADING_TIME, REPORT_LIFETIME]), ..shared.clone() };
+    shared.reports.values_mut().for_each(|reported| reported.age = coarse(reported.age, &[REPORT_LIFETIME]));
+    shared
+}
+
 /// Whether the worker's host gets its BMC map and passwords from the shared configuration.
 pub(crate) fn shares(facts: &Facts<'_>, worker: &WorkerReport) -> bool {
     let name = worker.host_name();

@@ -193,7 +193,6 @@ fn server_status(
         name: server.name.to_string(),
         code: server.condition.code().to_owned(),
         state: server.state(),
-        failing_over: server.condition.is_failing_over(),
         sentence: server.condition.summary().sentence(server.name, false),
         protected: causes.is_some_and(<[Cause]>::is_empty),
         protected_by: proofs.copied().collect(),

@@ -57,7 +57,7 @@ mod tests {
         members.record(&"s1".into(), Some(Health::Ok));
         for (state, is_read, health) in [
             (Cause::Healthy, true, Some(Health::Ok)),
-            (Cause::Late, false, None),
+            (Cause::AwaitsAgents, false, None),
             (Cause::Unreadable, true, None),
         ] {
             let member = json!({

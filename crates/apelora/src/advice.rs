@@ -33,7 +33,7 @@ fn partition(is_selected: impl Fn(&str) -> bool) -> (Vec<String>, Vec<String>) {
         match word.split_once('=') {
             Some((name, _)) if is_selected(name) => selected.push(quote(&word)),
             None if is_selected(&word) => {
-                selected.extend([word].into_iter().chain(arguments.next().map(shell_quote)))
+                selected.extend([word].into_iter().chain(arguments.next().map(shell_quote)));
             }
             _ => others.push(quote(&word)),
         }

@@ -188,7 +188,7 @@ fn a_member_that_runs() {
     assert_condition(&case, "healthy", false, "online.");
     case.check =
         Some(CheckStatus { age_ms: 0, reason: Some(ReasonCode::BmcUnreachable), detail: String::new() });
-    let unreachable = "online: it could not be powered off, because its BMC is unreachable. On the worker's host, \
+    let unreachable = "online: if it fails, it cannot be powered off, because its BMC is unreachable. On the worker's host, \
                        `apelora bmc check s4` says more.";
     assert_condition(&case, "unprotected", true, unreachable);
     case.world.view.healing = Healing::On;
@@ -197,7 +197,10 @@ fn a_member_that_runs() {
     assert!(case.condition().sentence.ends_with("then `apelora bmc trust s4 --reason TEXT`."));
     case.facts().hardware = HardwareMatch::Different;
     let other = case.condition();
-    assert_eq!(other.brief, "online: it could not be powered off, because its BMC belongs to another server");
+    assert_eq!(
+        other.brief,
+        "online: if it fails, it cannot be powered off, because its BMC belongs to another server"
+    );
     assert!(other.needs_person && other.sentence.contains("Correct this member's entry in the BMC map"));
     assert_eq!(case.condition().reason.as_deref(), Some("hardware_mismatch"));
     case.facts().power_locked = true;
@@ -394,7 +397,7 @@ fn a_member_that_is_off() {
         &given_up,
         "proven_off",
         true,
-        "fenced (BMC power-off) 40 s ago, 2 of 3 instances run on other servers. mail needs action. Given up: it was started 3 times.",
+        "fenced (BMC power-off) 40 s ago, 2 of 3 instances run on other servers, one was given up. mail needs action. Given up: it was started 3 times.",
     );
     let mut tied = both().with_instance("disk", None, None, "A volume is on a local pool.");
     tied.instances[2].plan = PlanKind::Stay;

@@ -134,7 +134,7 @@ impl Gist {
             servers.map(|server| server.name.clone()).collect()
         };
         let mut recovering =
-            members_in(|server| server.state == ServerState::BeingFenced || server.failing_over);
+            members_in(|server| server.state == ServerState::BeingFenced || server.is_failing_over());
         let handled = concerns.iter().filter(|concern| concern.urgency == Urgency::Handled);
         recovering.extend(handled.map(|concern| concern.member.clone()));
         let off = &members_in(|server| server.state == ServerState::Fenced) - &recovering;

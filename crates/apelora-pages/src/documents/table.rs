@@ -14,7 +14,7 @@ pub(super) fn label_cells(events: &mut [Event<'_>]) {
             Event::End(TagEnd::TableHead) => is_head = false,
             Event::Start(Tag::TableCell) if is_head => titles.push(String::new()),
             Event::Text(text) | Event::Code(text) if is_head => {
-                titles.last_mut().into_iter().for_each(|title| *title += text)
+                titles.last_mut().into_iter().for_each(|title| *title += text);
             }
             Event::Start(Tag::TableRow) => {
                 (row, column) = (row + 1, 0);

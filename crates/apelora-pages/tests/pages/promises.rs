@@ -42,14 +42,7 @@ fn the_countdown_says_what_a_lock_does_not_prevent() {
     assert_lacks(&page, &["are not restarted", "stays on", "valve", "bar it"]);
     (detail.member.provider, detail.member.network_lease) = (None, Some(NetworkLease::default()));
     let page = render(&status, &detail);
-    assert_shows(
-        &page,
-        &[
-            "does not bar it",
-            "it still isolates itself",
-            "Is fenced by its network lease unless it comes back",
-        ],
-    );
+    assert_shows(&page, &["does not bar it", "it still isolates itself", "Is fenced unless it comes back"]);
     assert_lacks(&page, &["its BMC has read Off", "power it on"]);
 }
 
@@ -58,10 +51,11 @@ fn a_lock_does_not_turn_a_failure_into_planned_work() {
     let (mut status, mut detail) = sample("locked");
     (detail.member.status, detail.member.online) = (from_json(json!("Offline")), false);
     status.servers[0].planned_work = false;
+    detail.member.condition.state = apelora_api::ServerState::OfflineLocked;
     let page = render(&status, &detail);
     assert_shows(
         &page,
-        &["<h1>s2 is offline and locked.</h1>", "Locked, and not fenced", "can still fail over"],
+        &["<h1>s2 is offline and locked.</h1>", "stuck\">Offline and locked", "can still fail over"],
     );
     assert_lacks(&page.to_lowercase(), &["planned maintenance"]);
     assert_eq!(failures(&status, &cluster(vec![detail.member])), ["s2"]);

@@ -66,7 +66,6 @@ pub(crate) fn member(name: &str, state: &str, sentence: &str) -> Member {
                 _ if off => "fenced",
                 same => same,
             },
-            "failing_over": state == "restarting_elsewhere",
             "needs_person": matches!(state, "not_proven_off" | "unprotected"),
             "will_be_switched_off": matches!(state, "silent" | "being_switched_off"),
             "reason": null,

@@ -1,6 +1,6 @@
 //! The page of one server.
 
-use apelora_api::{AuditTrail, Member, MemberDetail};
+use apelora_api::{AuditTrail, Member, MemberDetail, ServerState};
 use apelora_fencing::ReasonCode;
 use apelora_fencing::restart_plan::Health;
 use apelora_pages::{AuditFilter, ServerPermissions, ServersPage, audit, failures, servers};
@@ -59,6 +59,7 @@ fn a_locked_server_that_reboots_is_planned_work() {
         format!("offline for 48 s; it stays on: locked by noauth for \"{reason}\" since 19:21 UTC");
     let mut locked =
         Member { status: from_json(json!("Offline")), online: false, ..member("s2", "locked", &sentence) };
+    locked.condition.state = ServerState::OfflineLocked;
     locked.condition.brief = "offline for 48 s".to_owned();
     locked.power_locks[0].reason = Some(reason.to_owned());
     locked.power_locks[0].asserted_by = "noauth".to_owned();
@@ -143,7 +144,11 @@ fn a_headline_calls_only_a_failure_a_failure() {
         shutdown_lock_secs: Some(40.0),
         ..member_with(state, status)
     };
-    let silent_evacuated = member_with("silent", "Evacuated");
+    let shown = |state, mut member: Member| {
+        member.condition.state = state;
+        member
+    };
+    let silent_evacuated = shown(ServerState::Unreachable, member_with("silent", "Evacuated"));
     for (member, title) in [
         (silent_evacuated.clone(), "s2 is evacuated and unreachable."),
         (Member { held: true, ..silent_evacuated }, "s2 is evacuated and unreachable."),
@@ -151,7 +156,7 @@ fn a_headline_calls_only_a_failure_a_failure() {
         (member_with("booting", "Offline"), "s2 is possibly booting."),
         (member_with("being_switched_off", "Offline"), "s2 is being fenced."),
         (member_with("proven_off", "Evacuated"), "s2 is fenced."),
-        (shutting_down("locked", "Offline"), "s2 is offline and locked."),
+        (shown(ServerState::OfflineLocked, shutting_down("locked", "Offline")), "s2 is offline and locked."),
         (shutting_down("proven_off", "Offline"), "s2 is fenced."),
         (member_with("healthy", "Blocked"), "s2 is online and protected."),
     ] {

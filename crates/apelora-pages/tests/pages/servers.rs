@@ -63,7 +63,7 @@ fn the_servers_page_tells_a_failure() {
 fn the_steps_of_a_failure_follow_the_shown_state() {
     let page = |change: fn(&mut apelora_api::MemberDetail)| {
         let mut detail = failed_server();
-        detail.member.condition.failing_over = false;
+        detail.member.condition.code = "proven_off".to_owned();
         change(&mut detail);
         let members = cluster(vec![detail.member.clone()]);
         let status = status(&members.members, "down", "", &[finding("not_proven_off", "down", true, "s3")]);

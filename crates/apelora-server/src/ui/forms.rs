@@ -6,7 +6,7 @@ use apelora_api::{ConfirmedOff, LockIfSafe, MaintenanceEntry, MemberDetail, NewM
 use apelora_fencing::Way;
 use apelora_fencing::stored_rows::RecordStatus;
 use apelora_maintenance::{entry_types, json as maintenance_json};
-use apelora_pages::{FlashMessage, Form, FormAction, Versioned, Viewer};
+use apelora_pages::{FieldError, FlashMessage, Form, FormAction, Versioned, Viewer};
 use apelora_verdict::already_out_of_service;
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -237,9 +237,10 @@ async fn change_server(page: &PageRequest, form: &Form) -> FormResult {
             let (typed, name) =
                 (form.get("member"), percent_decode_str(page.last_segment()).decode_utf8_lossy());
             if typed != name {
-                return Err(ApiError::bad_request(format!(
+                let problem = format!(
                     "You typed {typed}, and this is the page of {name}. Type the name of the server that is off."
-                )));
+                );
+                return Err(FieldError::new("member", &problem).into());
             }
             let mut body = json!({
                 "member": form.get("member"),
@@ -283,7 +284,7 @@ async fn change_server(page: &PageRequest, form: &Form) -> FormResult {
 async fn start_work(page: &PageRequest, form: &Form, member_path: &str) -> FormResult {
     let reason = form.get("reason");
     if !reason.chars().any(char::is_alphanumeric) {
-        return Err(ApiError::bad_request("Describe the work. Whoever is on call will read it."));
+        return Err(FieldError::new("reason", "Describe the work. Whoever is on call will read it.").into());
     }
     let until = form.get("hours").parse::<i64>().ok().map(|hours| {
         let hours = u32::try_from(hours.clamp(1, WORK_HOURS_MAX)).unwrap_or(1);

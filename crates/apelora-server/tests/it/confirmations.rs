@@ -119,7 +119,7 @@ on_every_engine!(
         for part in [
             "reads_on: ",
             "its BMC read On 4 s ago",
-            "s2: offline for 65 s; it is being fenced now. No confirmation is needed.",
+            "s2: being fenced (BMC power-off). No confirmation is needed.",
             "although_it_reads_on",
             "--although-it-reads-on",
         ] {

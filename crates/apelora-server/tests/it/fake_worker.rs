@@ -231,12 +231,15 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
     let mut verdicts: Vec<MemberStatus> = decision.verdicts.iter().map(status).collect();
     for (member, facts) in verdicts.iter_mut().zip(&world.members) {
         member.check = Some(CheckStatus { age_ms: 4_000, reason: None, detail: "no word".to_owned() });
-        member.instances = vec![InstanceStatus::new(
-            "default",
-            &format!("vm-of-{}", member.member),
-            PlanKind::Restart,
-            Some("s3".into()),
-        )];
+        member.instances = vec![InstanceStatus {
+            location: Some(member.member.clone()),
+            ..InstanceStatus::new(
+                "default",
+                &format!("vm-of-{}", member.member),
+                PlanKind::Restart,
+                Some("s3".into()),
+            )
+        }];
         member.condition = condition(facts, decision.verdict(&member.member).unwrap());
     }
     let entry = |(name, _): &(&str, &str)| MappedStatus {

@@ -140,9 +140,9 @@ on_every_engine!(
             assert_eq!(s2["action"].is_null(), !current, "{engine} {s2}");
             let sentence = s2["condition"]["sentence"].as_str().unwrap();
             let begin = if current {
-                "offline for 65 s"
+                "being fenced"
             } else {
-                "unknown: no worker has checked it for 31 s; before"
+                "in an unknown state: no worker has checked it for 31 s. Before"
             };
             assert!(sentence.starts_with(begin), "{engine} {sentence}");
             // The last known status is still shown, with its age.

@@ -20,6 +20,8 @@ pub struct RestartSummary<'a> {
     cannot_move: usize,
     /// Instances whose restart is not finished.
     in_progress: usize,
+    /// Instances whose restart has ended without a start.
+    given_up: usize,
     /// Instances that should run and cannot run elsewhere.
     down: Vec<&'a str>,
 }
@@ -51,7 +53,7 @@ impl<'a> RestartSummary<'a> {
                 self.ended_since += 1;
             }
             Some(RestartStep::Done) => self.restarted += usize::from(should_restart),
-            Some(RestartStep::GaveUp | RestartStep::ProofLost) if instance.needs_person => {}
+            Some(RestartStep::GaveUp | RestartStep::ProofLost) if instance.needs_person => self.given_up += 1,
             // Somebody else, or a later restart, has taken the instance over.
             Some(RestartStep::GaveUp | RestartStep::ProofLost) => {
                 self.to_restart -= usize::from(should_restart);
@@ -80,6 +82,11 @@ impl<'a> RestartSummary<'a> {
             0 => {}
             1 => parts.push("one instance was restarted and is not seen running now".to_owned()),
             ended => parts.push(format!("{ended} instances were restarted and are not seen running now")),
+        }
+        match self.given_up {
+            0 => {}
+            1 => parts.push("one was given up".to_owned()),
+            count => parts.push(format!("{count} were given up")),
         }
         let progress = parts.join(", ");
         let down = match self.down.as_slice() {
@@ -112,6 +119,7 @@ impl<'a> RestartSummary<'a> {
                 format!("{all} instances run on other servers")
             }
             (1, 1) => "its instance runs on another server".to_owned(),
+            (0, _) if self.in_progress == 0 => "no instance was restarted".to_owned(),
             (0, 1) => "its instance does not run yet".to_owned(),
             (0, to_restart) => format!("none of its {to_restart} instances runs yet"),
             (all, to_restart) if all == to_restart => format!("its {all} instances run on other servers"),

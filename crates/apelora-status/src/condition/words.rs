@@ -51,13 +51,18 @@ impl Condition {
     /// The state and its cause with their times, as a clause. `instances` are those that the leader lists for `name`.
     pub fn brief(&self, name: &MemberName, instances: &[InstanceStatus]) -> String {
         let label = self.label();
+        let danger = if self.remarks.contains(&Remark::DoubleRun) {
+            "; DANGER: it may still run instances that were moved away"
+        } else {
+            ""
+        };
         if let Some(fenced) = self.fenced() {
             let ago = time(self.since.unwrap_or_default());
-            return format!("{label} {ago} ago, {}", failover_text(fenced, name, instances));
+            return format!("{label} {ago} ago, {}{danger}", failover_text(fenced, name, instances));
         }
         let since = self.since.map(|since| format!(" for {}", time(since))).unwrap_or_default();
         let cause = self.timed_cause_text().or_else(|| self.cause_text());
-        format!("{label}{since}{}", cause.map(|cause| format!(": {cause}")).unwrap_or_default())
+        format!("{label}{since}{}{danger}", cause.map(|cause| format!(": {cause}")).unwrap_or_default())
     }
 
     /// [`Self::brief`], followed by whole sentences with the advice. It ends with a period.
@@ -68,7 +73,7 @@ impl Condition {
         }
         let member = shell_quote(name);
         let sentences = [Some(format!("{brief}.")), self.advice(name)].into_iter().flatten();
-        let remarks = self.remarks.iter().map(|remark| remark.text(&member));
+        let remarks = self.remarks.iter().filter_map(|remark| remark.text(&member));
         let in_need = describe_in_need(instances, self.fenced().is_some());
         sentences.chain(remarks).chain(in_need).collect::<Vec<_>>().join(" ")
     }
@@ -91,9 +96,10 @@ impl Condition {
         let text = match &self.cause {
             _ if self.state() == ServerState::Isolated => "it has lost its network lease",
             Cause::NewerPeer(product) => &format!("another member has a newer version of {}", product.name()),
-            Cause::Unprotected(reason) => {
-                &format!("it could not be powered off, because {}", persistent_reason_text(*reason)?)
-            }
+            Cause::Unprotected(reason) => &format!(
+                "if it fails, it cannot be powered off, because {}",
+                persistent_reason_text(*reason)?
+            ),
             Cause::Evacuated(Evacuating) => "its evacuation is in progress",
             Cause::Evacuated(Restoring) => "its restore is in progress",
             Cause::NotRestored(Evacuated) => "it has neither a lock nor a hold",
@@ -136,7 +142,7 @@ impl Condition {
                 "its BMC reads On, and Apelora never powers off an evacuated server"
             }
             Cause::Unreachable(Unreachable::Watched) => "it is fenced once its BMC has read Off for a minute",
-            Cause::Late => "it is not back from the cluster's outage yet",
+            Cause::Late(_) => "it is not back from the cluster's outage yet",
             Cause::Countdown { left, way } if left.as_secs() == 0 => &countdown_text(*way, " in a moment"),
             Cause::Countdown { left, way } => &countdown_text(*way, &format!(" in {}", time(*left))),
             Cause::AwaitsAgents => "the other members are being asked about its network lease",
@@ -230,7 +236,7 @@ impl Blocker {
 
 impl Remark {
     /// `member` is the server's name, quoted for a shell.
-    fn text(self, member: &str) -> String {
+    fn text(self, member: &str) -> Option<String> {
         let text = match self {
             Self::MayConfirm => &format!("If it is off: `apelora member confirm-off {member}`."),
             Self::LockAllowsFailover => "The lock does not prevent a failover once it is fenced.",
@@ -251,9 +257,10 @@ impl Remark {
                  the other servers and the worker's log."
             }
             Self::BootTimeEnded => "The wait for its boot has ended. Check the server.",
-            Self::DoubleRun => "DANGER: it may still run instances that were moved away.",
+            // Even the brief form has that.
+            Self::DoubleRun => return None,
         };
-        text.to_owned()
+        Some(text.to_owned())
     }
 }
 

@@ -7,6 +7,20 @@ use apelora_sharing::{Head, HostReport, ListedHost, Reported, Role, Shared};
 use super::*;
 
 #[test]
+fn the_fingerprint_changes_with_a_fact_and_not_with_an_age() {
+    let mut cluster = sharing(4);
+    let fingerprint = |cluster: &Cluster| cluster.judge(None, |facts| facts.fingerprint());
+    let before = fingerprint(&cluster);
+    for (age, is_same) in [(1, true), (3_600, false)] {
+        cluster.shared.as_mut().unwrap().reports.get_mut("s2").unwrap().age = Duration::from_secs(age);
+        assert_eq!(fingerprint(&cluster) == before, is_same, "{age}");
+    }
+    let mut locked = sharing(4);
+    locked.member("s2").is_locked = true;
+    assert_ne!(fingerprint(&locked), before);
+}
+
+#[test]
 fn a_fenced_server_that_had_not_joined_may_only_have_rebooted() {
     for (joined, says_so) in [(3, true), (4, false)] {
         let mut cluster = sharing(joined);

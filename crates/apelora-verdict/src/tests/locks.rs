@@ -71,6 +71,16 @@ fn a_lock_and_its_end_count_before_the_leader_has_seen_them() {
 }
 
 #[test]
+fn a_new_lock_ends_a_call_that_it_has_answered() {
+    let mut cluster = locked_after_failure("not_proven_off", Some(instance("web", "s2")));
+    for (offline_for, needs_person) in [(60, false), (600, true)] {
+        let condition = &mut cluster.member("s2").status.condition;
+        (condition.since, condition.needs_person) = (Some(std::time::Duration::from_secs(offline_for)), true);
+        cluster.assert(2, needs_person, "s2 is offline and locked. web is down.");
+    }
+}
+
+#[test]
 fn the_plan_of_a_locked_server_is_no_promise() {
     let cluster = locked_after_failure("locked", Some(instance("web", "s2")));
     let listed = cluster.judge(None, |facts| instances(facts, None)).instances;

@@ -11,12 +11,12 @@ use crate::{PlannedWork, Quorums};
 /// Builds the members `s1` to `sN` from their states, such as "up locked offline".
 fn members(states: &str) -> Vec<Member> {
     let member = |(state, number): (&str, usize)| {
-        let (status, condition) = match state {
-            "offline" => ("Offline", "silent"),
-            "evacuated" => ("Evacuated", "evacuated"),
-            "removed" => ("Offline", "not_a_member"),
-            "odd" => ("Degraded", "unknown"),
-            _ => ("Online", "healthy"),
+        let (status, condition, shown) = match state {
+            "offline" => ("Offline", "silent", "offline"),
+            "evacuated" => ("Evacuated", "evacuated", "evacuated"),
+            "removed" => ("Offline", "not_a_member", "not_a_member"),
+            "odd" => ("Degraded", "unknown", "unknown"),
+            _ => ("Online", "healthy", "online"),
         };
         let lock = json!({
             "entry_uuid": "e", "node_uuid": "n", "reason": "fans", "asserted_by": "anna", "asserted_at": "", "overdue": false,
@@ -24,7 +24,7 @@ fn members(states: &str) -> Vec<Member> {
         });
         let member = json!({
             "name": format!("s{number}"), "status": status, "incarnation": 1, "online": status == "Online", "fenced": false,
-            "condition": {"state": condition, "needs_person": false, "will_be_switched_off": false, "sentence": "", "brief": ""},
+            "condition": {"state": condition, "shown_state": shown, "needs_person": false, "will_be_switched_off": false, "sentence": "", "brief": ""},
             "distrusted": false, "held": state == "locked", "instances": {"restart": 0, "move": 0, "stay": 0},
             "power_locks": Vec::from_iter((state == "locked").then_some(lock)),
         });

@@ -116,7 +116,7 @@ fn entries_of_the_map_that_were_exchanged_are_named_by_day() {
     let worker = cluster.worker(&[]);
     for member in ["s1", "s2"] {
         let uuid = cluster.site.bmc(member).unwrap().uuid().to_owned();
-        let told = worker.err(&format!("{member}: online, but its BMC belongs to another server"));
+        let told = worker.err(&format!("{member}: online: if it fails, it cannot be powered off, because its BMC belongs to another server"));
         assert!(told.contains(&format!("its own hardware UUID is {uuid}")), "{told}");
     }
     until(|| {
@@ -127,7 +127,7 @@ fn entries_of_the_map_that_were_exchanged_are_named_by_day() {
             .starts_with("2 of 4 servers are protected. Action required, but not urgent.\n")
     });
     let list = cluster.server.ok(&["member", "list"]).out;
-    assert!(list.contains("Action required:\n  s1: online, but its BMC belongs to another server"), "{list}");
+    assert!(list.contains("Action required:\n  s1: online: if it fails, it cannot be powered off, because its BMC belongs to another server"), "{list}");
     let figures = request(cluster.server.url.trim_start_matches("http://"), "GET", "/metrics", "").1;
     assert!(figures.contains("apelora_cluster_members_other_hardware 2\n"), "{figures}");
     cluster.stop(worker);

@@ -567,7 +567,7 @@ fn refused_unset_advises_to_release_only_the_legacy_entry() {
     site.run("anna", "add n1 --type hardware_failure --reason memory", 0);
     let machine = site.run("robot", "unset n1", 1).err;
     site.run("anna", "add n1 --type operator_hold --ref CHG-1", 0);
-    let legacy = text(&site.run("anna", "list n1 --type legacy -f json", 0).json()[0]["uuid"]).to_owned();
+    let legacy = text(&site.run("anna", "list n1 --type legacy -f json", 0).json()[0]["uuid"]).clone();
     for (refusal, cause) in [
         (machine, "only a person may release the hardware_failure entry of n1;"),
         (site.run("ben", "unset n1", 1).err, "anna holds n1 for CHG-1;"),

@@ -93,7 +93,10 @@ fn report(age: Duration) -> StatusDocument {
         reason: Some(ReasonCode::BmcUnreachable),
         detail: "no route".to_owned(),
     });
-    members[1].instances = vec![InstanceStatus::new("default", "mail", PlanKind::Restart, Some("s4".into()))];
+    members[1].instances = vec![InstanceStatus {
+        location: Some("s2".into()),
+        ..InstanceStatus::new("default", "mail", PlanKind::Restart, Some("s4".into()))
+    }];
     for (member, facts) in members.iter_mut().zip(&world.members) {
         let situation = Situation {
             has_storage_lease: false,
@@ -225,9 +228,9 @@ fn members_are_listed_shown_and_explained() {
     let conditions = &list[list.find("\nAction required:").unwrap()..];
     assert_eq!(
         conditions,
-        "\nAction required:\n  s3: offline and not fenced for 65 s: the BMC map does not name it. Check the server; if \
-         it is off: `apelora member confirm-off s3`.\n\nOther states:\n  s2: offline for 65 s; it is being fenced \
-         (BMC power-off) now.\n"
+        "\nAction required:\n  s3: offline and not fenced for 65 s: the BMC map does not name it. Check the server. If \
+         it is off: `apelora member confirm-off s3`.\n\nOther states:\n  s2: being fenced \
+         (BMC power-off).\n"
     );
     let settings = server.ok(&["settings", "show"]).out;
     assert!(settings.contains(r"s9: the cluster lists no such member\u{1b}[2J"), "{settings}");
@@ -235,10 +238,7 @@ fn members_are_listed_shown_and_explained() {
     assert_eq!((&json["members"][1]["name"], &json["leader"]["current"]), (&json!("s2"), &json!(true)));
 
     let shown = server.ok(&["member", "show", "s2"]).out;
-    assert!(
-        shown.starts_with("s2: offline for 65 s; it is being fenced (BMC power-off) now.\nWorker w1 leads"),
-        "{shown}"
-    );
+    assert!(shown.starts_with("s2: being fenced (BMC power-off).\nWorker w1 leads"), "{shown}");
     for part in [
         "\nincarnation  1\n",
         "\nBMC          redfish at https://s2.bmc (no UUID; APELORA_BMC_SECRET_S2)\n",
@@ -255,8 +255,8 @@ fn members_are_listed_shown_and_explained() {
 
     let explained = server.ok(&["fence", "explain", "s3"]).out;
     assert!(explained.starts_with("s3: offline and not fenced for 65 s: "), "{explained}");
-    let remedy = ReasonCode::NotMapped.remedy();
-    assert!(explained.contains("\naction   refuse\n") && explained.contains(remedy), "{explained}");
+    let remedy = ReasonCode::NotMapped.remedy_for("s3");
+    assert!(explained.contains("\naction   refuse\n") && explained.contains(&remedy), "{explained}");
     let mapping = line(&explained, "NO   mapping ");
     assert!(mapping.ends_with(ReasonCode::NotMapped.sentence()), "{mapping}");
     // The printed input of the decision can be fed to `fence replay`.
@@ -284,11 +284,11 @@ fn on_a_terminal_what_was_found_goes_on_below_itself_and_is_not_cut() {
         (["member", "show", "s2"], ReasonCode::BmcUnreachable),
         (["fence", "explain", "s3"], ReasonCode::NotMapped),
     ] {
-        let remedy = reason.remedy();
+        let remedy = reason.remedy_for(if reason == ReasonCode::NotMapped { "s3" } else { "s2" });
         let text = run_in_terminal(90, apelora(fixture.server.dir.path(), &environment, &command));
         assert!(widest(&text) <= 90, "{text}");
         let words: Vec<_> = text.split_whitespace().collect();
-        assert!(words.join(" ").contains(remedy), "{text}");
+        assert!(words.join(" ").contains(&remedy), "{text}");
     }
 }
 
@@ -301,10 +301,10 @@ fn an_old_report_is_shown_as_what_it_is() {
     let leader = "A worker leads (epoch 1), and its last pass was 4 min ago";
     assert!(list.strip_prefix(first).unwrap().starts_with(leader), "{list}");
     let s2 = line(&list, "  s2: ");
-    let old = "  s2: unknown: no worker has checked it for 4 min; before that: offline for 65 s; ";
+    let old = "  s2: in an unknown state: no worker has checked it for 4 min. Before that: being fenced";
     assert!(s2.starts_with(old), "{s2}");
     let alike = line(&list, "  s1, s4, s5: ");
-    assert!(alike.ends_with("unknown: no worker has checked it for 4 min; before that: healthy."), "{alike}");
+    assert!(alike.ends_with("no worker has checked it for 4 min. Before that: online."), "{alike}");
     let json = fixture.server.ok(&["member", "list", "--format", "json"]).json();
     assert_eq!((&json["leader"]["current"], &json["members"][1]["status"]), (&json!(false), &Value::Null));
 }
@@ -404,7 +404,7 @@ fn a_persons_word_repeats_the_name() {
         "You are about to confirm that s2 is off",
         "incarnation       1",
         "bmc_unreachable",
-        "s2: offline for 65 s; it is being fenced (BMC power-off) now.",
+        "s2: being fenced (BMC power-off).",
         "APELORA WILL FENCE IT: no confirmation is needed.",
         "Consequences: one of its instances starts on another member.",
         "run twice",

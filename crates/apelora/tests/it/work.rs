@@ -332,8 +332,8 @@ fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back()
     assert_eq!(cluster.site.cluster().running_on("default", "web3"), on);
     set_author("noauth");
 
-    let silent = worker.err("INFO apelora_worker::notice: s2: offline for");
-    assert!(silent.contains("Apelora does not power it off: locked by noauth for \"new disk\""), "{silent}");
+    let silent = worker.err("INFO apelora_worker::notice: s2: offline and locked for");
+    assert!(silent.contains("Apelora does not power it off"), "{silent}");
     let refusals =
         ["audit", "list", "--member", "s2", "--action", "cluster.member.power_off", "--format", "json"];
     until(|| server.ok(&refusals).json()[0]["reason_code"] == "held");

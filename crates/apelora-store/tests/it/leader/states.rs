@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_status::condition::Cause::{self, Healthy, Late, Unreadable};
+use apelora_status::condition::Cause::{self, AwaitsAgents, Healthy, Unreadable};
 use apelora_status::condition::Condition;
 use apelora_store::{LeaderHandle, Store};
 use serde_json::json;
@@ -43,7 +43,7 @@ on_every_engine!(
         publish(&leader, &[("a", Healthy), ("b", Healthy)]).await;
         publish(&leader, &[("a", Healthy), ("b", Healthy)]).await;
         assert_eq!(states(&store).await, [state("a", "healthy", true), state("b", "healthy", true)]);
-        publish(&leader, &[("a", Late), ("b", Healthy)]).await;
+        publish(&leader, &[("a", AwaitsAgents), ("b", Healthy)]).await;
         // A new leader does not know the members yet.
         leader.publish("{}").await.unwrap();
         publish(&leader, &[]).await;
@@ -54,14 +54,14 @@ on_every_engine!(
         assert_eq!(of_b.len(), 1);
 
         // `b` left the cluster.
-        publish(&leader, &[("a", Late)]).await;
+        publish(&leader, &[("a", AwaitsAgents)]).await;
         assert_eq!(states(&store).await[1], state("b", "healthy", false));
         drop(leader);
 
         // No status is published for two days, so it is unknown how long the states lasted.
         store.shift_clock(2 * DAY);
         let leader = lead(&store).await;
-        publish(&leader, &[("a", Late)]).await;
+        publish(&leader, &[("a", AwaitsAgents)]).await;
         assert_eq!(states(&store).await, [state("a", "silent", true)]);
         assert!(store.member_states(None, DAY).await.unwrap()[0].started_ago < DAY);
         publish(&leader, &[("a", Unreadable)]).await;

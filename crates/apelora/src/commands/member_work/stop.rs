@@ -207,7 +207,7 @@ async fn release_locks<'l>(
         {
             Ok(()) => released.push(lock),
             Err(ClientError::Refused(refusal)) if refusal.status == 403 => {
-                first_refusal = first_refusal.or(Some(refusal))
+                first_refusal = first_refusal.or(Some(refusal));
             }
             Err(other) => return Err(other),
         }

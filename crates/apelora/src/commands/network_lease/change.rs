@@ -203,7 +203,7 @@ fn is_in_recovery(member: &Member) -> bool {
         || match member.condition.state {
             ServerState::BeingFenced => true,
             ServerState::Unknown => member.fenced,
-            _ => member.condition.failing_over,
+            _ => member.condition.is_failing_over(),
         }
 }
 
