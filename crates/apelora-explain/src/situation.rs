@@ -139,6 +139,10 @@ impl Situation<'_> {
         match self.wrong_bmc().or(healing).or(self.failed_check().filter(is_persistent)) {
             Some(reason) => {
                 let mut condition = Condition::from(Cause::Unprotected(reason)).with_needs_person(true);
+                if reason == ReasonCode::HardwareMismatch {
+                    let own = self.row.and_then(|row| row.hardware);
+                    condition.remarks.extend(own.map(|uuid| Remark::OwnUuid(uuid.to_string())));
+                }
                 condition
                     .remarks
                     .extend(self.is_protected_by_network_lease().then_some(Remark::HasNetworkLease));

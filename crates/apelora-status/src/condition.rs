@@ -195,8 +195,10 @@ pub enum Lock {
 }
 
 /// A fact that accompanies the cause.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Remark {
+    /// The hardware UUID that it reports, which is not the mapped one.
+    OwnUuid(String),
     /// A manual confirmation would let its instances fail over.
     MayConfirm,
     /// Its lock prevents no failover after another proof.

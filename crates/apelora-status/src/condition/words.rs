@@ -236,8 +236,9 @@ impl Blocker {
 
 impl Remark {
     /// `member` is the server's name, quoted for a shell.
-    fn text(self, member: &str) -> Option<String> {
+    fn text(&self, member: &str) -> Option<String> {
         let text = match self {
+            Self::OwnUuid(uuid) => &format!("Its own hardware UUID is {uuid}."),
             Self::MayConfirm => &format!("If it is off: `apelora member confirm-off {member}`."),
             Self::LockAllowsFailover => "The lock does not prevent a failover once it is fenced.",
             Self::HasStorageLease => "The expiry of its storage lease also fences it.",

@@ -117,7 +117,7 @@ fn entries_of_the_map_that_were_exchanged_are_named_by_day() {
     for member in ["s1", "s2"] {
         let uuid = cluster.site.bmc(member).unwrap().uuid().to_owned();
         let told = worker.err(&format!("{member}: online: if it fails, it cannot be powered off, because its BMC belongs to another server"));
-        assert!(told.contains(&format!("its own hardware UUID is {uuid}")), "{told}");
+        assert!(told.contains(&format!("Its own hardware UUID is {uuid}")), "{told}");
     }
     until(|| {
         cluster

@@ -21,7 +21,7 @@ impl Incident {
     fn lock_during_the_countdown(&mut self) {
         self.within(30, |it| it.condition().code == "silent");
         self.fault(Fault::Lock(END));
-        self.within(10, |it| it.condition().sentence.contains("the lock does not prevent a failover"));
+        self.within(10, |it| it.condition().sentence.contains("The lock does not prevent a failover"));
     }
 
     /// The cause that `fence explain` gives.

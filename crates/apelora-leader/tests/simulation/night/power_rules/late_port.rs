@@ -58,7 +58,7 @@ fn operator_is_notified_of_the_wait_for_a_late_port() {
             it.wait(90);
             let condition = it.condition();
             assert!(condition.will_be_switched_off && condition.needs_person, "{condition:?}");
-            assert!(condition.sentence.contains("it gets more time"), "{condition:?}");
+            assert!(condition.sentence.contains("It gets more time"), "{condition:?}");
         },
     );
 }

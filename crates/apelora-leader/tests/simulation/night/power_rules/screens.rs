@@ -3,13 +3,13 @@
 //! It must always be [consistent](crate::night::claims::consistency), and keep the rule CALM: an urgent request for
 //! action does not end by itself within a minute.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use apelora_api::{ServerState, Status};
 
-use super::{FENCED_IN, Fault, Incident, Partition, VICTIM, play, play_until};
+use super::{FENCED_IN, Fault, Incident, Partition, ScriptEvent, VICTIM, apply_event, play, play_until};
 use crate::night::claims::consistency;
-use crate::night::network_lease::LeaseFault;
 
 const TICK: u64 = 500;
 const MINUTE: u64 = 60_000;
@@ -89,7 +89,7 @@ fn a_confirmation_shows_at_once() {
         |it| {
             it.fault(Fault::PowerLoss { with_bmc: true });
             assert_eq!(states(&it.watch(150)).last(), Some(&ServerState::NotFenced));
-            it.fault(Fault::Person(0));
+            apply_event(&mut it.0, ScriptEvent::Confirm { target: VICTIM, checks_power: true });
             assert_eq!(states(&it.watch(60)), [ServerState::Fenced]);
         },
     );
@@ -97,18 +97,25 @@ fn a_confirmation_shows_at_once() {
 
 #[test]
 fn a_repaired_network_raises_no_alarm_about_its_closed_valves() {
-    for outage in [35_000, 42_000, 50_000] {
+    let closed = Cell::new(0);
+    for outage in [50, 61] {
         play(
             |_| {},
             |it| {
                 it.arm();
-                it.fault(Fault::Lease(LeaseFault::NetworkDown(outage)));
-                let seen = it.watch(150);
-                let mut valves =
+                (0..5).for_each(|n| it.fault_of(n, Fault::Partition(Partition::Everything)));
+                it.watch(outage);
+                (0..5).for_each(|n| it.fault_of(n, Fault::Reconnect));
+                let seen = it.watch(120);
+                let valves =
                     seen.iter().flat_map(|status| &status.findings).filter(|it| it.code == "valve_closed");
-                assert!(valves.all(|finding| !finding.needs_person));
+                for finding in valves {
+                    assert!(!finding.needs_person, "{finding:?}");
+                    closed.set(closed.get() + 1);
+                }
                 assert_eq!(states(&seen).last(), Some(&ServerState::Online));
             },
         );
     }
+    assert!(closed.get() > 0, "the leader never heard a closed valve");
 }
