@@ -90,7 +90,7 @@ def failure():
         looks_good(page, SHOTS / 'silent')
         outcome = 's3 is fenced (BMC power-off). 2 instances are down. Action required.'
         expect(title).to_have_text(outcome)
-        expect(page.locator('#affected dd')).to_have_text(['cache licence', 'batch', re.compile('^build shop/db2 shop/queue on s')])
+        expect(page.locator('#affected dd')).to_have_text(['cache licence', 'batch', re.compile(r'^build on s\d shop/db2 on s\d shop/queue on s\d')])
         expect(other_tab).to_have_title(re.compile(f'^{re.escape(outcome)}'))
         other_tab.close()
         steps = page.locator('#failure-s3 .steps')

@@ -150,6 +150,9 @@ pub struct Recovery {
     pub attempts: u32,
     /// The member that the instance restarts on.
     pub target: Option<String>,
+    /// Whether the instance is only moved, and not started. Absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub left_stopped: bool,
     /// What happened, as text.
     pub detail: String,
 }

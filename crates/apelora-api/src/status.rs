@@ -99,7 +99,7 @@ pub struct Brief {
     pub restarting: Vec<String>,
     /// The instances of members that are off which run on other members.
     pub restarted: Vec<String>,
-    /// The members that they run on, sorted by name. Absent if there are none.
+    /// The member that each of those runs on, in the same order. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restarted_on: Vec<String>,
     /// Those that ran, and were moved without a start.

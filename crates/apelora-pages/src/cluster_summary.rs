@@ -14,13 +14,15 @@ use crate::verdict;
 pub(crate) fn render(status: Option<&Status>) -> Markup {
     let call = match status {
         None => Some((Tone::Wrong, "Status unknown")),
-        Some(status) => status.needs_person.then(|| (verdict::tone(status), "Action required")),
+        Some(status) if !status.needs_person => None,
+        Some(status) if verdict::tone(status) == Tone::Wrong => Some((Tone::Wrong, "Action required")),
+        Some(_) => Some((Tone::Wait, "Action required, but not urgent")),
     };
     let items = status.and_then(|status| Some(status.summary.as_ref()?.items(status.product)));
     html! {
         aside #cluster.attention[call.is_some()] aria-label="Cluster summary" {
             @if let Some((tone, label)) = call {
-                a href=(Section::Servers.url()) { (badge(if tone == Tone::Wrong { tone } else { Tone::Wait }, label)) }
+                a href=(Section::Servers.url()) { (badge(tone, label)) }
             }
             @for item in items.iter().flatten() {
                 // Only a problem has a colour, so that it stands out.

@@ -2,7 +2,7 @@
 
 use apelora_api::{
     FenceRecord, Incident, IncidentStart, IncidentState, Instance, MemberDetail, Recovery, ServerState,
-    StoredProof,
+    Status, StoredProof,
 };
 use apelora_fencing::Way;
 use apelora_fencing::proof_kind::ProofKind;
@@ -76,18 +76,20 @@ impl Stopwatch<'_> {
 /// Shows what was done about a failed server. `incidents` include its present one, once that has begun.
 pub(crate) fn card(
     clock: PageTime,
+    status: &Status,
     detail: &MemberDetail,
     incidents: &[Incident],
     on_own_page: bool,
 ) -> Markup {
     let name = &detail.member.name;
     let incident = incidents.iter().find(|it| it.member == *name && it.state == IncidentState::ServerAway);
+    let is_stalled = status.server(name).is_some_and(|server| server.stalled);
     let id = format!("failure-{}", url_encode(name));
     html! {
         section.card id=(id) {
             h2 { @if on_own_page { "What was done" } @else { "What was done about " (name) } }
             ol.steps {
-                @for FailureStep { progress, text, note } in steps(Stopwatch { clock, incident }, detail) {
+                @for FailureStep { progress, text, note } in steps(Stopwatch { clock, incident }, detail, is_stalled) {
                     @let (class, label) = progress.class_and_label();
                     li.(class) {
                         (text) span.unseen { " (" (label) ")" }
@@ -120,7 +122,7 @@ fn failed_incarnation(detail: &MemberDetail) -> u64 {
     current_proof(detail).map_or(detail.member.incarnation, |proof| proof.incarnation)
 }
 
-fn steps(clock: Stopwatch<'_>, detail: &MemberDetail) -> Vec<FailureStep> {
+fn steps(clock: Stopwatch<'_>, detail: &MemberDetail, is_stalled: bool) -> Vec<FailureStep> {
     use StepProgress::{Done, Failed, NeedsPerson, Pending};
     let record = current_record(detail);
     let mut steps = vec![match clock.incident {
@@ -153,7 +155,7 @@ fn steps(clock: Stopwatch<'_>, detail: &MemberDetail) -> Vec<FailureStep> {
             ProofKind::Person => steps.push(step(Done, "Fenced (confirmed manually)", proven_at)),
             ProofKind::LeaseDead => steps.push(step(Done, "Its storage lease ended", proven_at)),
         }
-        steps.push(restart_step(clock, detail));
+        steps.push(restart_step(clock, detail, is_stalled));
     } else {
         steps.push(fencing_step(detail));
         if detail.member.instances.restart > 0 {
@@ -215,8 +217,10 @@ fn has_plan(instance: &Instance, plan: PlanKind) -> bool {
 
 /// Counts the instances that run again. Stopped ones are only moved, and the verdict does not count them either.
 fn restart_counts(restarts: &[(&Instance, &Recovery)]) -> Markup {
-    let (stopped, running): (Vec<_>, Vec<_>) =
-        restarts.iter().copied().partition(|(instance, _)| has_plan(instance, PlanKind::Move));
+    let (stopped, running): (Vec<_>, Vec<_>) = restarts
+        .iter()
+        .copied()
+        .partition(|(instance, restart)| restart.left_stopped || has_plan(instance, PlanKind::Move));
     let done = |part: &[(&Instance, &Recovery)]| {
         part.iter().filter(|(_, restart)| restart.step == RestartStep::Done).count()
     };
@@ -250,7 +254,7 @@ fn moved_instances(detail: &MemberDetail) -> Markup {
 }
 
 /// Builds the timeline step for restarting the server's instances.
-fn restart_step(clock: Stopwatch<'_>, detail: &MemberDetail) -> FailureStep {
+fn restart_step(clock: Stopwatch<'_>, detail: &MemberDetail, is_stalled: bool) -> FailureStep {
     let restarts: Vec<_> = restarts(detail).collect();
     let (done, total) =
         (restarts.iter().filter(|(_, restart)| restart.step == RestartStep::Done).count(), restarts.len());
@@ -272,7 +276,9 @@ fn restart_step(clock: Stopwatch<'_>, detail: &MemberDetail) -> FailureStep {
         (_, 0) if needs_person && !can_move && !detail.instances.is_empty() => {
             step(StepProgress::Stuck, "No instance can fail over", None)
         }
-        _ if needs_person => step(StepProgress::Stuck, "Restarts are waiting", note),
+        _ if is_stalled || restarts.iter().any(|(_, restart)| restart.step.is_failure()) => {
+            step(StepProgress::Stuck, "Restarts are waiting", note)
+        }
         (_, 0) if is_expected => step(StepProgress::InProgress, "Instances fail over", None),
         (_, 0) if detail.instances.iter().any(|instance| has_plan(instance, PlanKind::Stay)) => {
             step(StepProgress::Done, "No instance can fail over", None)

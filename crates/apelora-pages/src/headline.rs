@@ -5,6 +5,9 @@ use maud::{Markup, PreEscaped, html};
 use crate::member_state::Tone;
 use crate::text::{prose, without_direction_controls};
 
+/// A title with more bytes than this gets smaller type on a phone.
+const LONG_TITLE: usize = 90;
+
 /// The headline of a page, with its explanations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Headline {
@@ -41,7 +44,7 @@ impl Headline {
     /// Renders the headline, below the optional breadcrumb navigation.
     pub(crate) fn render(&self, breadcrumbs: Option<Markup>) -> Markup {
         html! {
-            section #now.now.(self.tone.class()) {
+            section #now.now.(self.tone.class()) data-long[self.title.len() > LONG_TITLE] {
                 @if let Some(breadcrumbs) = breadcrumbs { p.trail { (breadcrumbs) } }
                 h1 { (without_direction_controls(&self.title)) }
                 @for detail in &self.details { p { (prose(detail)) } }

@@ -92,7 +92,7 @@ pub fn server(viewer: &Viewer, page: &ServerPage<'_>, permissions: &ServerPermis
             }
         }
         @if permissions.end_boot && member.condition.may_be_booting { (end_boot_card(viewer, member)) }
-        @if has_failed(status, member) { (failure_timeline::card(clock, detail, page.incidents, true)) }
+        @if has_failed(status, member) { (failure_timeline::card(clock, status, detail, page.incidents, true)) }
         @if findings.iter().all(|finding| finding.code != FindingCode::MayRunTwice) { (verdict::away(status.product, server.into_iter(), true)) }
         @if member.has_work_lock() { (planned_work_card(viewer, status, detail, &permissions.holds)) }
         (instances::card(status, page.instances, &member.name))
@@ -430,7 +430,12 @@ fn end_work_form(viewer: &Viewer, member: &Member, lock: &PowerLock) -> Markup {
                 (text_field(refused, "note", "How do you know that it is safe?", ""))
             }
             @if would_switch_off {
-                @let when = if member.is_shutting_down() { "when its boot time has passed" } else { "at once, even while it boots" };
+                @let is_blocked = member.network_lease.is_none() && member.check.as_ref().is_some_and(|check| !check.good);
+                @let when = match (member.is_shutting_down(), is_blocked) {
+                    (true, _) => "when its boot time has passed",
+                    (false, true) => "as soon as that works again, even while the server boots",
+                    (false, false) => "at once, even while it boots",
+                };
                 p {
                     (member.name) " does not answer. Without the lock it can be " (fencing_verb(member)) " " (when) "."
                 }

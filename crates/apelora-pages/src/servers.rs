@@ -75,7 +75,7 @@ pub fn servers(viewer: &Viewer, page: &ServersPage<'_>) -> String {
     let content = html! {
         (verdict::headline(status).render(None))
         (verdict::problems_with_actions(&findings, None, &actions))
-        @for failed in page.failures { (failure_timeline::card(clock, &failed.detail, page.incidents, false)) }
+        @for failed in page.failures { (failure_timeline::card(clock, status, &failed.detail, page.incidents, false)) }
         (server_grid(status, &members.members))
         (verdict::away(status.product, status.servers.iter().filter(is_reported), true))
         (simulation::form(viewer, page.simulated))

@@ -35,8 +35,9 @@ pub(crate) fn headline(status: &Status) -> Headline {
     status.brief.outlook.iter().fold(headline, Headline::with_detail).with_rest(html! {
         @if !groups.is_empty() {
             dl #affected.facts { @for (tone, label, group) in groups { dt { (badge(tone, label)) } dd {
-                (names(group))
-                @if tone == Tone::Fine && !restarted_on.is_empty() { " on " (names(restarted_on)) }
+                @if tone == Tone::Fine && restarted_on.len() == group.len() {
+                    (names(&Vec::from_iter(group.iter().zip(restarted_on).map(|(name, on)| format!("{name} on {on}")))))
+                } @else { (names(group)) }
             } } }
         }
     })
@@ -118,7 +119,7 @@ pub(crate) fn away<'a>(
                 } @else {
                     p { "They can stay where they are. This command shows a plan, and brings back those that can move:" }
                     pre { code { "apelora member move-back " (shell_quote(&server.name)) } }
-                    @if !server.stays_away.is_empty() { p.quiet { "It does not move " (names(&server.stays_away)) } }
+                    @if !server.stays_away.is_empty() { p.quiet { "It does not move " (names(&server.stays_away)) "because a move would end them for good." } }
                 }
                 @if links_to_incident { p { a href=(incident_url(&server.name)) { "What happened to " (server.name) } } }
             }

@@ -226,6 +226,8 @@ pub enum Remark {
 pub struct Amendment<'a> {
     /// Its stored power lock.
     pub lock: Option<Lock>,
+    /// The power-off or the bar whose permit is stored, while that is in progress.
+    pub sent: Option<Way>,
     /// Whether its agent reports a closed valve.
     pub is_isolated: bool,
     /// Whether a time without a member list has just ended.
@@ -266,6 +268,9 @@ impl Condition {
         use ServerState::{Booting, NotFenced, Offline};
         let state = self.state();
         match &mut self.cause {
+            Cause::Countdown { .. } | Cause::Delayed { .. } if let Some(way) = later.sent => {
+                (self.cause, self.since) = (Cause::Fencing { way, is_sent: true }, None);
+            }
             // The permit's transaction checks the lock, so a countdown has ended although the leader still reports it.
             _ if later.lock.is_some() && matches!(state, Offline | NotFenced | Booting) => {
                 self.cause = Cause::Locked;

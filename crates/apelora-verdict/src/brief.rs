@@ -57,7 +57,7 @@ pub(crate) fn compose(
         outlook: outlook.filter(|_| failed.is_empty() && status.level != Level::Unknown),
         restarting: outcome.restarting.0,
         restarted: outcome.restarted.0,
-        restarted_on: outcome.restarted_on.into_iter().collect(),
+        restarted_on: outcome.restarted_on,
         left_stopped: outcome.left_stopped.0,
     }
 }

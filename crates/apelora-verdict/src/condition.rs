@@ -16,6 +16,7 @@ impl Snapshot {
         let lease = self.verdict(name).and_then(|status| status.network_lease.as_ref());
         self.reported_condition(name).amend(&Amendment {
             lock: self.lock(name),
+            sent: self.sent(name),
             is_isolated: lease.is_some_and(NetworkLeaseStatus::is_closed) && self.is_current(),
             is_after_gap: self.is_after_gap(),
             confirmed_by: self.confirmed_by(name),

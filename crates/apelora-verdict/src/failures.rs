@@ -158,6 +158,13 @@ fn about_proven_off(
             true => "To restart them, end the dry run: start every worker without --dry-run.",
             false => "To restart them, end the dry run: `apelora enable`.",
         })
+    } else if server.condition.fenced().is_some_and(|fenced| fenced.proof.rules().includes_off_reading)
+        && server
+            .status
+            .and_then(|status| status.power.as_ref())
+            .is_some_and(|power| power.state.is_running())
+    {
+        Some("Its BMC reads On again.")
     } else if is_back {
         Some("It is on the network again.")
     } else if needs_person && !is_recovering && server.is_cut_off() {

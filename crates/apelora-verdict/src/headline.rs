@@ -186,8 +186,8 @@ fn comeback(off: &Names, has_cut_off: bool) -> String {
 pub(crate) struct Outcome {
     /// They run on another server.
     pub(crate) restarted: Names,
-    /// The servers of `restarted`.
-    pub(crate) restarted_on: BTreeSet<String>,
+    /// The server of each of `restarted`.
+    pub(crate) restarted_on: Vec<String>,
     pub(crate) restarting: Names,
     /// They ran, and were moved without a start.
     pub(crate) left_stopped: Names,

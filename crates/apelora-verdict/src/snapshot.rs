@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use apelora_api::{BmcMapStatus, Leader, LeaderState, NetworkLease, Unarmed};
+use apelora_fencing::Way;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::decision_input::{MemberFacts, World};
 use apelora_fencing::ids::{HolderId, MemberName};
@@ -35,6 +36,8 @@ pub struct StoredCluster {
     pub members: BTreeMap<MemberName, MemberRow>,
     /// The users whose manual confirmations are the members' latest proofs.
     pub confirmed_by: BTreeMap<MemberName, String>,
+    /// The power-off or the bar in progress, if its permit is stored.
+    pub sent: Option<(MemberName, Way)>,
     /// The leader lease.
     pub lease: LeaseState,
     /// The last published status document.
@@ -181,6 +184,10 @@ impl Snapshot {
 
     pub(crate) fn is_after_gap(&self) -> bool {
         self.stored.outages.has_just_resumed()
+    }
+
+    pub(crate) fn sent(&self, member: &MemberName) -> Option<Way> {
+        self.stored.sent.as_ref().filter(|(target, _)| target == member).map(|(_, way)| *way)
     }
 
     pub(crate) fn confirmed_by(&self, member: &MemberName) -> Option<&str> {
@@ -426,6 +433,7 @@ mod tests {
         Snapshot::new(StoredCluster {
             members: BTreeMap::new(),
             confirmed_by: BTreeMap::new(),
+            sent: None,
             lease,
             status: Some(row),
             workers: Vec::new(),

@@ -267,7 +267,7 @@ impl Cluster {
                     .as_ref()
                     .is_some_and(apelora_status::network_lease::NetworkLeaseStatus::is_closed),
                 is_after_gap: self.is_after_gap,
-                confirmed_by: None,
+                ..Amendment::default()
             }),
             status: Some(&member.status),
             network_lease: member.status.network_lease.as_ref().map(Into::into),

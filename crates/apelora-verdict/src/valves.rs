@@ -74,8 +74,9 @@ fn barred(server: &Server<'_>, placed: &[Placed<'_>]) -> Option<Draft> {
 
 /// Warns of the faults that close all valves when they spread, and of pools on which a closed valve is not enough.
 pub(crate) fn warnings(facts: &Facts<'_>, leading: &CurrentPass<'_>) -> Vec<Finding> {
-    let roster =
-        leading.roster_problem.map(|problem| finding(Code::RosterUnusable, unusable_roster_text(problem)));
+    let roster = leading
+        .roster_problem
+        .map(|problem| finding(Code::RosterUnusable, unusable_roster_text(problem)).needing_person());
     let drafts = [
         roster,
         outlived_bars(facts),
@@ -84,7 +85,7 @@ pub(crate) fn warnings(facts: &Facts<'_>, leading: &CurrentPass<'_>) -> Vec<Find
         roster_change(facts),
         outdated_roster(facts),
     ];
-    let drafts = drafts.into_iter().flatten().map(|draft| draft.needing_person().with_command(SHOW));
+    let drafts = drafts.into_iter().flatten().map(|draft| draft.with_command(SHOW));
     drafts.chain(leading.layout.lockless_pools.iter().map(lockless_pool)).map(Finding::from).collect()
 }
 
@@ -176,7 +177,13 @@ fn unheard_peers(facts: &Facts<'_>) -> Option<Draft> {
             "The lease agents do not all hear each other: {}{more}. A member that hears too few isolates itself.",
             quotable(&shown.join("; "))
         );
-        call(Code::PeersUnheard, &sentence).about(&Names::from_iter(members))
+        // An agent hears its peers again only with its next request.
+        let draft = if facts.is_after_gap || facts.members().any(|server| server.may_open_soon) {
+            finding(Code::PeersUnheard, format!("{sentence} That ends within seconds if the network is back."))
+        } else {
+            call(Code::PeersUnheard, &sentence)
+        };
+        draft.about(&Names::from_iter(members))
     })
 }
 

@@ -357,6 +357,7 @@ fn instances(
             incarnation: row.incarnation.0,
             step: row.step,
             attempts: row.attempts,
+            left_stopped: !row.start,
             target: row.target.as_ref().map(ToString::to_string),
             detail: row.detail.describe(),
         };

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use apelora_api::{HoldSummary, Status};
 use apelora_fencing::ids::MemberName;
+use apelora_fencing::stored_rows::RecordStatus;
 use apelora_status::leader_rows::PublishedDocument;
 use apelora_status::upkeep::Upkeep;
 use apelora_store::{ClusterRows, EntryWithNode, FenceRecord, MemberDetails, MemberNode, StoredTarget};
@@ -95,6 +96,10 @@ impl App {
             last_status: self.last_status.clone(),
             cluster: Snapshot::new(StoredCluster {
                 members,
+                sent: open
+                    .as_ref()
+                    .filter(|it| it.status == RecordStatus::Sent)
+                    .map(|it| (it.member.clone(), it.way)),
                 confirmed_by: stored
                     .iter()
                     .filter_map(|it| Some((it.member.clone(), confirmed_by(it)?)))

@@ -42,8 +42,14 @@ impl Condition {
     pub fn summary(&self) -> Summary {
         use ReasonCode as R;
         let is_shared = matches!(
-            self.reason_code(),
-            Some(R::NotMinority | R::MappingInvalid | R::IncusHealingOn | R::DryRun | R::ViewUnreadable)
+            self.cause,
+            Cause::Blocked(Blocker {
+                reason: R::NotMinority | R::MappingInvalid | R::IncusHealingOn | R::DryRun,
+                is_overdue: true,
+                lacks_bmc: false,
+                was_sent: false,
+                ..
+            })
         );
         Summary { label: self.label(), cause: self.cause_text(), is_shared }
     }

@@ -9,7 +9,7 @@ use super::*;
 #[test]
 fn the_fingerprint_changes_with_a_fact_and_not_with_an_age() {
     let mut cluster = sharing(4);
-    let fingerprint = |cluster: &Cluster| cluster.judge(None, |facts| facts.fingerprint());
+    let fingerprint = |cluster: &Cluster| cluster.judge(None, |facts| facts.fingerprint().into_bytes());
     let before = fingerprint(&cluster);
     for (age, is_same) in [(1, true), (3_600, false)] {
         cluster.shared.as_mut().unwrap().reports.get_mut("s2").unwrap().age = Duration::from_secs(age);

@@ -81,6 +81,13 @@ fn a_new_lock_ends_a_call_that_it_has_answered() {
 }
 
 #[test]
+fn a_stored_permit_ends_the_countdown_and_no_lock_stops_it() {
+    let later = Amendment { sent: Some(Way::Bar), lock: Some(Lock::Work), ..Amendment::default() };
+    let condition = Condition::from(Cause::Countdown { left: Default::default(), way: None }).amend(&later);
+    assert_eq!(condition.summary().sentence("s2", false), "s2 is being fenced (network lease).");
+}
+
+#[test]
 fn the_plan_of_a_locked_server_is_no_promise() {
     let cluster = locked_after_failure("locked", Some(instance("web", "s2")));
     let listed = cluster.judge(None, |facts| instances(facts, None)).instances;

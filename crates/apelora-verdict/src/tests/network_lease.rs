@@ -265,6 +265,9 @@ fn what_could_close_all_valves_is_a_risk_even_with_bmcs() {
     cluster.lease("s1").unheard = vec!["s2".into(), "s3".into()];
     cluster.assert(1, true, fault);
     assert!(cluster.sentence("peers_unheard").contains("s1 does not hear s2 and s3."));
+    cluster.is_after_gap = true;
+    assert!(!cluster.sentence("peers_unheard").contains("UDP port") && !cluster.verdict().needs_person);
+    cluster.is_after_gap = false;
 
     // Nobody hears a silent agent, and that is said once.
     cluster.lease("s1").unheard = vec!["s2".into()];

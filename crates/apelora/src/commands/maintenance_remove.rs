@@ -179,8 +179,8 @@ fn release(
         }
     }
     Err(CommandError::escaped(
-        "nothing was released: no hold matches, no earlier release is known, and a hold with a reference \
-         needs --ref; see the holds:",
+        "nothing was released: no hold has the given reference, type and reason, and no earlier release is \
+         known; see the holds:",
     )
     .advising(list_command(&nodes)))
 }

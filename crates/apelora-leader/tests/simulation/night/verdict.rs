@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use apelora_api::Status;
 use apelora_fencing::memory_store::DbTime;
+use apelora_fencing::stored_rows::RecordStatus;
 use apelora_fencing::{Epoch, HolderId};
 use apelora_status::document::StatusDocument;
 use apelora_status::leader_rows::{LeaseState, PublishedDocument, StatusRow};
@@ -130,6 +131,12 @@ impl Night {
         StoredCluster {
             members: self.store.read(now).members,
             confirmed_by: BTreeMap::new(),
+            sent: self
+                .store
+                .records
+                .iter()
+                .find(|it| it.status == RecordStatus::Sent)
+                .map(|it| (it.member.clone(), it.way)),
             lease: LeaseState {
                 holder: lease.holder,
                 host: String::new(),

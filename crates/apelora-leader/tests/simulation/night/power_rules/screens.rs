@@ -107,8 +107,10 @@ fn a_repaired_network_raises_no_alarm_about_its_closed_valves() {
                 it.watch(outage);
                 (0..5).for_each(|n| it.fault_of(n, Fault::Reconnect));
                 let seen = it.watch(120);
-                let valves =
-                    seen.iter().flat_map(|status| &status.findings).filter(|it| it.code == "valve_closed");
+                let valves = seen
+                    .iter()
+                    .flat_map(|status| &status.findings)
+                    .filter(|it| it.code == "valve_closed" || it.code == "peers_unheard");
                 for finding in valves {
                     assert!(!finding.needs_person, "{finding:?}");
                     closed.set(closed.get() + 1);
