@@ -96,7 +96,7 @@ fn condition(state: &str, needs_person: bool) -> Condition {
         "unknown" => Cause::Unreadable,
         other => panic!("{other}"),
     };
-    Condition::from(cause).with_needs_person(needs_person)
+    Condition { lock: (cause == Cause::Locked).then_some(Lock::Work), needs_person, ..cause.into() }
 }
 
 fn blocked(reason: ReasonCode, is_overdue: bool) -> Cause {

@@ -163,6 +163,7 @@ async fn a_locked_member_says_for_whom_and_until_when() {
         let mut status = report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")]);
         let condition = &mut status.members[1].condition;
         (condition.cause, condition.needs_person) = (apelora_status::condition::Cause::Locked, needs_person);
+        condition.lock = Some(apelora_status::condition::Lock::Shutdown(Default::default()));
         worker.publish(&status).await;
         has(&metrics().await, "boot_awaited", needs_person.into());
     }
