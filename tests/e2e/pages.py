@@ -152,7 +152,7 @@ def countdown():
         page.get_by_role('button', name='Stop the countdown: lock s2').click()
         expect(page.locator('#work')).to_contain_text('I am looking at it')
         expect(page.locator('h1')).to_have_text('s2 is offline and locked.')
-        expect(page.locator('#decision')).to_contain_text('It is locked, so it is not powered off.')
+        expect(page.locator('#decision')).to_contain_text('Apelora does not power it off.')
 
 
 def planned_reboot():
