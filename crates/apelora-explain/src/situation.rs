@@ -179,7 +179,10 @@ impl Situation<'_> {
 
     /// The condition of an offline member that `reason` keeps from being fenced in this `way`.
     fn blocked(&self, reason: ReasonCode, way: Way, is_overdue: bool) -> Condition {
-        let lacks_bmc = is_overdue && way == Way::Bar && !self.is_armed();
+        let lacks_bmc = match way {
+            Way::Bar => is_overdue && !self.is_armed(),
+            Way::PowerOff => false,
+        };
         let blocker = Blocker { reason, way, lacks_bmc, is_overdue, was_sent: self.was_sent };
         let mut condition = self.offline(Cause::Blocked(blocker)).with_needs_person(is_overdue);
         if is_overdue && reason != ReasonCode::NothingToRestart {
