@@ -454,7 +454,9 @@ def offered(rig):
     member = """member.name member.status member.online member.incarnation member.fenced member.provider
         member.condition.state member.condition.needs_person"""
     servers = [
+        # A lease protects only from the leader's pass after its valve has opened.
         {"name": name, "network_lease": {"valve": valve}}
+        | ({"protected_by": ["power-off", "cut-off"]} if valve == "open" else {})
         for name, valve in zip(("s1", "s2", "s3", "s4"), ("open", "open", "open", "released"), strict=True)
     ]
     status = (
